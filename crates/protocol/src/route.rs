@@ -39,6 +39,10 @@ pub const CHECKS_ACCOUNTS_FIELD: &str = "checksAccounts";
 /// topics.
 pub const LOST_TOPICS_FIELD: &str = "lostTopics";
 
+/// In the response to a registration with [`LOST_TOPICS_FIELD`]: `true` if the group has had a topic of any type that the
+/// registration lacks. A master with a new store then knows that it replaces a lost one.
+pub const LACKS_TOPICS_FIELD: &str = "lacksTopics";
+
 /// The field of a route request that asks for all queues of a compacted or FIFO topic, as its order configuration, while
 /// one of its brokers is unavailable. RocketMQ's proxy fails on a route whose order configuration names a missing broker.
 pub const KEY_QUEUES_FIELD: &str = "keyQueues";

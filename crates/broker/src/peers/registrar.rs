@@ -53,6 +53,8 @@ pub(crate) struct Registrar {
     /// The latest snapshot of the topics, shared by all name servers.
     pub(crate) table: Mutex<Option<Arc<TopicTable>>>,
     pub(crate) lost_topics: LostTopics,
+    /// A name server knew topics of this group that this broker lacked, while its log was empty.
+    pub(crate) lacks_topics: watch::Sender<bool>,
     /// A send has begun to wait for [`lost_topics`](Self::lost_topics), so later ones must not overtake it.
     has_waiting_send: AtomicBool,
     /// That wait is over.
@@ -104,6 +106,7 @@ impl Registrar {
             failover: NameServerFailover::default(),
             table: Mutex::new(None),
             lost_topics: LostTopics::default(),
+            lacks_topics: watch::Sender::new(false),
             has_waiting_send: false.into(),
             has_waited: false.into(),
         }

@@ -17,7 +17,7 @@ use raptormq_protocol::message::record::body_crc;
 use raptormq_protocol::retirement::RETIRING_BROKERS;
 use raptormq_protocol::roster::IDENTITY_FIELD;
 use raptormq_protocol::route::{
-    AUTHENTICATES_FIELD, DETACHED_FIELD, LOST_TOPICS_FIELD, ORDER_TOPIC_CONFIG, OTHER_SIDE_FIELD,
+    AUTHENTICATES_FIELD, DETACHED_FIELD, LACKS_TOPICS_FIELD, LOST_TOPICS_FIELD, ORDER_TOPIC_CONFIG, OTHER_SIDE_FIELD,
 };
 use raptormq_protocol::tables::FRAME_LIMIT_FIELD;
 use raptormq_remoting::Response;
@@ -54,6 +54,9 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         names.retain(|name| !topics.topic_config_table.contains_key(name));
         cut_to_header(header.broker_name, Vec::from_iter(names).join(","))
     });
+    let is_registered = |topic: &str| topics.topic_config_table.contains_key(topic);
+    let lacks_topics = lost_topics.is_some()
+        && namesrv.routes.read().has_other_topic(header.cluster_name, header.broker_name, is_registered);
     let registration = Registration {
         header: header.clone(),
         zone_name: call.request.fields.get(ZONE_NAME),
@@ -110,6 +113,7 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         Some(list) => response.field(LOST_TOPICS_FIELD, &list),
         None => response,
     };
+    let response = if lacks_topics { response.field(LACKS_TOPICS_FIELD, "true") } else { response };
     let order_topics = match settings.namesrv.return_order_topic_config_to_broker {
         true => namesrv.kv_config.read().namespace(ORDER_TOPIC_CONFIG),
         false => None,

@@ -26,6 +26,12 @@ impl<T> ByTopic<T> {
         self.topics.iter()
     }
 
+    /// The topics of a group.
+    pub(super) fn topics_of(&self, broker_name: &str) -> impl Iterator<Item = &str> {
+        let entries = self.topics.iter().filter(move |(_, brokers)| brokers.contains_key(broker_name));
+        entries.map(|(topic, _)| topic.as_str())
+    }
+
     /// The topics whose names sort after `topic`.
     pub(super) fn iter_after(&self, topic: &str) -> impl Iterator<Item = (&String, &BTreeMap<String, T>)> {
         self.topics.range::<str, _>((Bound::Excluded(topic), Bound::Unbounded))

@@ -1,6 +1,8 @@
 //! The terms of a master with a configured role, and the objections of its slaves. They object until the
 //! [rules](rules::decide) let the master lead. With tiered storage, the [bucket](bucket_master) is examined after them.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -59,8 +61,25 @@ async fn lead_until_replaced(replica: &Arc<Replica>) {
             () = successor::watch_pauses(replica) => return,
             () = until_outdone(replica), if tier.is_none() => {}
             () = bucket_master::until_behind(cluster) => tier.iter().for_each(|tier| tier.end_appending()),
+            never = watch_for_lost_store(cluster) => match never {},
         }
     }
+}
+
+/// Has the consumers' positions checked if this term has begun a new store in place of a lost one. Only the name servers
+/// can tell that from a new group, whose consumers must not pay for the checks.
+async fn watch_for_lost_store(cluster: &Cluster) -> Infallible {
+    let core = &*cluster.core;
+    let terms = core.lineage.snapshot(&core.store).history.terms;
+    let is_new_store = matches!(&terms[..], [first] if first.start.log_end == 0);
+
+    if is_new_store {
+        // The sender lives as long as the broker.
+        let _ = cluster.registrar.lacks_topics.subscribe().wait_for(|lacks_topics| *lacks_topics).await;
+        tracing::warn!("this group has had another store; moving its running consumers back to the new messages");
+        cluster.consumers.positions.note_lost_store(core);
+    }
+    pending().await
 }
 
 /// Waits until nobody objects to the log, which begins the term. Returns `false` if another master has replaced this one.

@@ -20,7 +20,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json::{self, JsonError};
 use raptormq_protocol::roster::{IDENTITY_FIELD, PEER_IDENTITY};
 use raptormq_protocol::route::{
-    AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD, DETACHED_FIELD, LOST_TOPICS_FIELD, OTHER_SIDE_FIELD,
+    AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD, DETACHED_FIELD, LACKS_TOPICS_FIELD, LOST_TOPICS_FIELD, OTHER_SIDE_FIELD,
 };
 use raptormq_protocol::standby::StandbyState;
 use raptormq_protocol::tables::FRAME_LIMIT_FIELD;
@@ -184,6 +184,10 @@ impl NameServer<'_> {
             if self.side == Side::Own {
                 let list = response.fields.get(LOST_TOPICS_FIELD).unwrap_or_default();
                 lost_topics.note(self.address, list, |topic| core.topics.get(topic).is_none());
+            }
+            // A name server that this broker meets later may merely have missed a deletion.
+            if response.fields.get(LACKS_TOPICS_FIELD) == Some("true") && core.store.log_max_offset() == 0 {
+                self.cluster.registrar.lacks_topics.send_replace(true);
             }
             return Ok(response);
         }

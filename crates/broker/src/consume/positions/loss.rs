@@ -55,6 +55,11 @@ impl Loss {
         Loss { began_ms: core.now_ms(), has_lost_retries, ends }
     }
 
+    /// The loss of a whole store. Every queue was empty when its successor began.
+    pub(super) fn of_store(now_ms: i64) -> Loss {
+        Loss { began_ms: now_ms, has_lost_retries: false, ends: BTreeMap::new() }
+    }
+
     /// Also covers an earlier loss, if that is so recent that running consumers may not have returned in between.
     pub(super) fn include(&mut self, earlier: &Loss) {
         if self.began_ms.saturating_sub(earlier.began_ms) >= OWN_OFFSET_CHECK_MS {

@@ -71,6 +71,13 @@ impl Positions {
         self.set_loss(core, loss);
     }
 
+    /// Begins the checks in the first term of a store that turns out to replace a lost one.
+    pub(crate) fn note_lost_store(&self, core: &Core) {
+        let loss = Loss::of_store(core.now_ms());
+        loss.save(core);
+        self.set_loss(core, Some(loss));
+    }
+
     fn set_loss(&self, core: &Core, loss: Option<Loss>) {
         let has_loss = loss.is_some();
         let mut checks = self.checks.lock();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_config::NamesrvConfig;
 use raptormq_protocol::body::PERM_WRITE;
+use raptormq_protocol::names::is_system_topic;
 use raptormq_protocol::roster::{Forgotten, Group, Member, PEER_IDENTITY, Roster, STORE_IDENTITY_PREFIX};
 use raptormq_protocol::route::QueueData;
 
@@ -39,6 +40,17 @@ impl Routes {
 
     pub(crate) fn is_in_roster(&self, name: &str) -> bool {
         self.roster.groups.contains_key(name)
+    }
+
+    /// Whether a group has, or had when its master left, a topic of applications that is not `is_registered`.
+    pub(crate) fn has_other_topic(&self, cluster: &str, name: &str, is_registered: impl Fn(&str) -> bool) -> bool {
+        // Some built-in topics are named after the cluster.
+        if self.roster.groups.get(name).is_none_or(|group| group.cluster != cluster) {
+            return false;
+        }
+
+        let mut topics = self.topics.topics_of(name).chain(self.roster.topics.topics_of(name));
+        topics.any(|topic| !is_system_topic(topic) && !is_registered(topic))
     }
 
     pub(crate) fn roster_revision(&self) -> u64 {

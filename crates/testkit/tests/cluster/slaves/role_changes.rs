@@ -1,6 +1,7 @@
 //! A master that stops, loses data or is replaced, and the slave that takes its role.
 
 use raptormq_client::MessageQueue;
+use raptormq_testkit::requests::Pull;
 
 use super::*;
 
@@ -172,6 +173,25 @@ async fn a_master_that_starts_on_the_store_of_a_lagging_slave_skips_no_new_messa
     let store = slave.store_directory();
     let promoted = Cluster::builder().set("storePathRootDir", store.to_str().unwrap()).start().await.unwrap();
     assert_eq!(Peer::new(promoted.broker_addr()).consumer_offset("readers", "T", 0).await, Some(1));
+}
+
+/// The consumer has read the lost message, and asks for the next one.
+#[tokio::test]
+async fn a_master_that_starts_without_its_store_skips_no_new_message() {
+    let mut cluster = master_with_message().await;
+    cluster.stop_broker().await;
+    std::fs::remove_dir_all(cluster.store_directory()).unwrap();
+    cluster.restart_broker().await.unwrap();
+    let record = cluster.store_directory().join("config/lostTail.json");
+    until("the master knows of the loss", async || record.exists()).await;
+
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    master.send("T", 0, "new").await;
+    master.send("T", 0, "newer").await;
+
+    let moved = master.try_pull(Pull::new("T", 1).waiting(1000)).await;
+    assert_eq!(moved.fields.get("nextBeginOffset"), Some("0"));
 }
 
 #[tokio::test]
