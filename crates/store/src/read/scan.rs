@@ -64,6 +64,14 @@ pub(super) struct Read<'a> {
     pub(super) compared_bytes: usize,
 }
 
+/// Where an entry is in its queue. Its record holds `messages` messages from `queue_offset` on.
+#[derive(Clone, Copy)]
+struct EntrySpan {
+    position: i64,
+    queue_offset: i64,
+    messages: usize,
+}
+
 /// A range of the log within one file.
 #[derive(Default)]
 pub(super) struct Window {
@@ -150,7 +158,8 @@ impl<'a> Read<'a> {
             while let Some((entry, rest)) = entries.split_first() {
                 let count_before = self.result.count;
                 let offset = self.result.next_offset;
-                if !self.take(&QueueEntry::decode(entry), offset, offset, 1, filter) {
+                let span = EntrySpan { position: offset, queue_offset: offset, messages: 1 };
+                if !self.take(&QueueEntry::decode(entry), span, filter) {
                     return;
                 }
                 self.result.next_offset += 1;
@@ -274,7 +283,8 @@ impl<'a> Read<'a> {
                 Err(_) if self.has_left_files() || position < self.queue.first() => return,
                 Err(error) => return self.stop_at(&error),
             };
-            if !self.take(&entry.unit, position, entry.base_offset, usize::from(entry.count.unsigned_abs()), filter) {
+            let messages = usize::from(entry.count.unsigned_abs());
+            if !self.take(&entry.unit, EntrySpan { position, queue_offset: entry.base_offset, messages }, filter) {
                 return;
             }
             self.result.next_offset = entry.end_offset();
@@ -312,16 +322,9 @@ impl<'a> Read<'a> {
         }
     }
 
-    /// Adds the record of the entry at a position to the result if it matches. The record holds `messages` messages from
-    /// `queue_offset` on. Returns whether to continue with the next entry.
-    fn take(
-        &mut self,
-        entry: &QueueEntry,
-        position: i64,
-        queue_offset: i64,
-        messages: usize,
-        filter: &mut Filter<'_>,
-    ) -> bool {
+    /// Adds an entry's record to the result if it matches. Returns whether to continue with the next entry.
+    fn take(&mut self, entry: &QueueEntry, span: EntrySpan, filter: &mut Filter<'_>) -> bool {
+        let EntrySpan { position, queue_offset, messages } = span;
         if entry.is_blank() || entry.log_offset < self.skip_log_until {
             return true;
         }
