@@ -306,9 +306,13 @@ impl Shared {
         }
 
         let used_bytes = used_bytes.saturating_sub(unreported_bytes);
-        let mut disk = self.disk_state(state, options, need, total_bytes, used_bytes);
-        disk.margin_bytes = disk.margin_bytes.saturating_sub((headroom * total_bytes as f64) as u64);
-        *self.clean.backlog.disk.lock() = disk;
+        let disk = self.disk_space(state, options, total_bytes, used_bytes);
+        *self.clean.backlog.disk.lock() = DiskState {
+            margin_bytes: disk.margin_bytes.saturating_sub((headroom * total_bytes as f64) as u64),
+            needs_space: need.reclaim,
+            is_scarce: need.is_scarce,
+            ..disk
+        };
         state.grace = need.is_scarce.then(|| state.grace.unwrap_or(Pause::new(now_ms, HAND_OVER_GRACE_MS)));
 
         let file_bytes = self.options.segment_bytes;
@@ -342,14 +346,8 @@ impl Shared {
         need
     }
 
-    fn disk_state(
-        &self,
-        state: &State,
-        options: &CleanOptions,
-        need: Need,
-        capacity_bytes: u64,
-        used_bytes: u64,
-    ) -> DiskState {
+    /// The sizes of a [`DiskState`].
+    fn disk_space(&self, state: &State, options: &CleanOptions, capacity_bytes: u64, used_bytes: u64) -> DiskState {
         let part = |ratio: f64| (capacity_bytes as f64 * ratio) as u64;
         let own_bytes = self.log.allocated_bytes() + self.compaction.bytes();
         let usable_bytes = part(options.forcible_ratio.min(options.full_ratio));
@@ -374,8 +372,7 @@ impl Shared {
             allowed_bytes,
             shared_allowed_bytes,
             margin_bytes,
-            needs_space: need.reclaim,
-            is_scarce: need.is_scarce,
+            ..DiskState::default()
         }
     }
 
