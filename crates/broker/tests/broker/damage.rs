@@ -172,6 +172,13 @@ async fn a_read_finds_the_damage_of_a_restarted_member() {
 #[tokio::test]
 async fn a_master_repairs_its_log_from_the_side_log_of_a_slave() {
     let site = with_messages(Roles::Configured, |settings| settings.store.scrub_interval = 0).await;
+    // A slave copies the groups only from time to time.
+    until("the slave knows the backlog", async || {
+        let report = site.surveyed(1).await;
+        report.topics.iter().flat_map(|topic| &topic.groups).any(|usage| usage.group == "g")
+    })
+    .await;
+
     site.age();
     overwrite(&site.rig(0).store_path(LOG), INTACT, DAMAGED);
 

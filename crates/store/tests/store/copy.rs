@@ -1,6 +1,7 @@
 //! Replication: in chunks of any length, across restarts, from the first or a later file, and with invalid data.
 
 use proptest::prelude::*;
+use raptormq_protocol::message::record::{self, Placement};
 use raptormq_store::disk::Usage;
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use raptormq_store::disk::real::RealDisk;
@@ -117,10 +118,9 @@ fn a_copied_queue_may_begin_after_the_gap_of_a_restore() {
     }
 }
 
-/// A record's header has no checksum, so that a queue offset of a damaged one may be anything.
+/// RocketMQ's records have no checksum of the header, so the queue offset of a damaged one may be anything.
 #[test]
 fn a_record_of_an_impossible_queue_offset_is_copied_but_in_no_queue() {
-    const QUEUE_OFFSET: usize = 20;
     for (at, damaged) in [(0, 1_i64 << 58), (0, -7), (3, 1 << 40), (3, i64::MAX), (3, i64::MIN)] {
         let (master_disk, slave_disk, clock) = (MemoryDisk::default(), MemoryDisk::default(), clock());
         let (master, slave) = (open(&master_disk, &clock), open(&slave_disk, &clock));
@@ -130,8 +130,8 @@ fn a_record_of_an_impossible_queue_offset_is_copied_but_in_no_queue() {
             starts.push(master.log_max_offset());
         }
         let mut bytes = master.log_part(0, 1 << 20).unwrap().unwrap().to_vec();
-        let field = starts[at] as usize + QUEUE_OFFSET;
-        bytes[field..field + 8].copy_from_slice(&damaged.to_be_bytes());
+        let placement = Placement { queue_offset: damaged, log_offset: starts[at], store_timestamp_ms: START_MS };
+        record::patch(&mut bytes[starts[at] as usize..], &placement);
         slave.append_copy(&mut slave.log_copy(), 0, &bytes, &mut |_| ()).unwrap();
         assert_eq!(slave.log_max_offset(), master.log_max_offset());
         let check = |slave: &Store| {
