@@ -177,15 +177,16 @@ impl Copier {
 
         let deadline = Instant::now() + STEP_MAX;
         let mut has_copied = false;
-        for MissingQueue { topic, queue_id, from, archived_from } in queues {
-            let Some(queue) = core.store.queue(&topic, queue_id) else { continue };
-            if !self.awaited_at_source.contains(&topic)
+        for missing in &queues {
+            let MissingQueue { ref topic, queue_id, archived_from, .. } = *missing;
+            let Some(queue) = core.store.queue(topic, queue_id) else { continue };
+            if !self.awaited_at_source.contains(topic)
                 && let Err(error) = delete_before_hole(&core, &queue, archived_from)
             {
                 group.warn(PART, &error);
             }
 
-            match copy_queue(group, &source, &queue, from, archived_from, deadline).await {
+            match copy_queue(group, &source, &queue, missing, deadline).await {
                 Ok(is_copied) => has_copied |= is_copied,
                 Err(error) => tracing::warn_span!("queue", topic, queue_id).in_scope(|| group.warn(PART, &error)),
             }
@@ -226,10 +227,10 @@ async fn copy_queue(
     group: &Group,
     source: &str,
     queue: &Queue,
-    from: i64,
-    archived_from: Option<i64>,
+    missing: &MissingQueue,
     deadline: Instant,
 ) -> Result<bool, RecordsError> {
+    let MissingQueue { from, archived_from, .. } = *missing;
     let store = &group.cluster.core.store;
     let mut count = CHUNK_COUNT_MIN;
     let mut has_copied = false;
