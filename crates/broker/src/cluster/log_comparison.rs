@@ -7,10 +7,12 @@ use bytes::Bytes;
 use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::ViewMessageRequestHeader;
+use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{CallError, Client, Request, Response};
-use raptormq_store::ReadError;
+use raptormq_store::{ReadError, Store};
 
 use super::Cluster;
+use super::configured::remote::Remote;
 use crate::core::obstacle::Difference;
 use crate::peers::client::RECONNECT_PAUSE;
 use crate::tables::peer::{self, PeerError};
@@ -66,8 +68,29 @@ async fn compare_last_records(cluster: &Cluster, client: &Client) -> LogComparis
     LogComparison::Same
 }
 
-async fn compare_record(cluster: &Cluster, client: &Client, master: &str, log_offset: i64) -> LogComparison {
-    let Some(own) = read_own_record(cluster, log_offset).await else { return LogComparison::Unknown };
+/// Compares the last record up to a log offset that the master has not voided. A void needs no consent of a standby.
+async fn compare_record(cluster: &Cluster, client: &Client, master: &str, mut log_offset: i64) -> LogComparison {
+    let remote = Remote { cluster, client, address: master };
+    loop {
+        let Some(own) = read_own_record(cluster, log_offset).await else { return LogComparison::Unknown };
+        let comparison = compare_bytes(cluster, client, master, log_offset, &own).await;
+        let is_missing = matches!(comparison, LogComparison::Differs(Difference::MissingRecord { .. }));
+        if !is_missing || !has_void(remote, log_offset, own.len()).await {
+            return comparison;
+        }
+
+        let Ok(previous) = cluster.core.store.record_before(log_offset) else { return comparison };
+        log_offset = previous;
+    }
+}
+
+/// Whether a void of this size is at a log offset.
+async fn has_void(remote: Remote<'_>, log_offset: i64, size: usize) -> bool {
+    let Ok(bytes) = remote.settled_part(log_offset, size).await else { return false };
+    RecordView::parse(&bytes).is_ok_and(|view| view.size == size && Store::is_void(&view))
+}
+
+async fn compare_bytes(cluster: &Cluster, client: &Client, master: &str, log_offset: i64, own: &[u8]) -> LogComparison {
     let response = match request_record(client, master, log_offset).await {
         Ok(response) => response,
         // A firewall may leave only the replication port open.
@@ -78,7 +101,7 @@ async fn compare_record(cluster: &Cluster, client: &Client, master: &str, log_of
     };
 
     if response.is_success() {
-        if response.body == own {
+        if response.body == *own {
             return LogComparison::Same;
         }
         return LogComparison::Differs(Difference::OtherRecord { log_offset });

@@ -10,9 +10,12 @@ use raptormq_protocol::storage::{DAMAGE_FIELD, Damage};
 use raptormq_remoting::Request;
 
 use crate::backlog::site::*;
+use crate::compaction::replicas::name_server;
 use crate::group::Mode;
 use crate::metrics::{probe, values};
 use crate::pop::{names, pop, wanted};
+use crate::standby::groups::pair;
+use crate::standby::sides::until_caught_up;
 use crate::support::*;
 use crate::tables::probes::request;
 
@@ -260,6 +263,40 @@ async fn a_damaged_last_record_keeps_its_offset() {
         site.send("T", 2..3).await;
         wait_for(&peer, "T", 0, &expected).await;
         assert_eq!(peer.max_offset("T", 0).await, 3);
+    }
+}
+
+#[tokio::test]
+async fn a_standby_follows_although_its_last_record_is_damaged_at_its_source() {
+    for is_voided in [false, true] {
+        println!("voided: {is_voided}");
+        let servers = [name_server().await, name_server().await];
+        let [mut master, mut standby] = pair(&servers, with_default_flush).await;
+        master.peer().send("T", 0, INTACT).await;
+        until_caught_up(&standby.addr(), &master.addr()).await;
+        standby.stop().await;
+
+        master.stop().await;
+        overwrite(&master.store_path(LOG), INTACT, DAMAGED);
+        master.start();
+        let peer = master.peer();
+        until("the master serves", async || peer.try_send("T", "later").await.is_success()).await;
+        pulled(&peer, "T", 0).await;
+        let damage = found_damage(&peer).await;
+        if is_voided {
+            void(&peer, &damage).await;
+        }
+
+        standby.start();
+        until_caught_up(&standby.addr(), &master.addr()).await;
+        let expected = if is_voided { vec!["first", "later"] } else { vec!["first", INTACT, "later"] };
+        wait_for(&peer, "T", 0, &Vec::from_iter(expected.into_iter().map(str::to_owned))).await;
+
+        master.kill();
+        standby.kill();
+        for server in servers {
+            server.shutdown().await;
+        }
     }
 }
 

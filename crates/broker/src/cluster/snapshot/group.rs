@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raptormq_remoting::Client;
 
 use crate::base::last_warning::LastWarning;
-use crate::cluster::{Cluster, group_clients, membership};
+use crate::cluster::{Cluster, group_clients, membership, standby};
 
 pub(super) struct Group {
     pub(super) cluster: Arc<Cluster>,
@@ -56,6 +56,11 @@ impl Group {
             }
         }
         others
+    }
+
+    /// The addresses of the standbys on the other side.
+    pub(super) async fn standbys(&self) -> Vec<String> {
+        standby::standbys(&self.cluster, &self.name_server_client).await
     }
 
     pub(super) fn warn(&mut self, part: &'static str, error: &dyn std::error::Error) {

@@ -1,4 +1,4 @@
-//! Replaces damaged messages by the copy of any other member, at masters and slaves alike.
+//! Replaces damaged messages by the copy of any other member or of a standby, at masters and slaves alike.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,15 +37,27 @@ impl Repairer {
             _ => BACKOFF.min,
         };
 
-        let mut sources = group.others().await;
-        let mut left = Vec::new();
-        for damage in damages {
-            if !repair(group, &damage, &mut sources).await {
-                left.push(damage.place);
-            }
+        let members = group.others().await;
+        let mut left = repair_all(group, damages, members).await;
+        if !left.is_empty() {
+            let standbys = group.standbys().await;
+            left = repair_all(group, left, standbys).await;
         }
+
+        let left = Vec::from_iter(left.into_iter().map(|damage| damage.place));
         self.last = Some((left, Instant::now(), pause));
     }
+}
+
+/// Returns the damage that is left.
+async fn repair_all(group: &mut Group, damages: Vec<Damage>, mut sources: Vec<String>) -> Vec<Damage> {
+    let mut left = Vec::new();
+    for damage in damages {
+        if !repair(group, &damage, &mut sources).await {
+            left.push(damage);
+        }
+    }
+    left
 }
 
 /// Returns whether some source had the messages. A source that cannot be reached is removed.

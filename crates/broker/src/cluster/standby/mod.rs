@@ -34,8 +34,8 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::elector::SourceElector;
-pub(super) use self::sides::promoted_master;
 use self::sides::{Observer, Scope};
+pub(super) use self::sides::{promoted_master, standbys};
 pub(super) use self::source::last_stored_ms;
 use super::replica::Replica;
 use super::{Cluster, owner};

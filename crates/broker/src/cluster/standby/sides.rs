@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use raptormq_leadership::sides::look::{Contact, Listed, Own, Sides};
 use raptormq_protocol::route::MASTER_ID;
+use raptormq_protocol::standby::StandbyState;
 use raptormq_remoting::{Client, Connection};
 
 pub(super) use crate::cluster::kinship::TIMEOUT;
@@ -88,6 +89,29 @@ pub(in crate::cluster) async fn promoted_master(replica: &Replica) -> Option<Str
         }
     }
     None
+}
+
+/// At a member: the addresses of its group's standbys that respond. One that rejoins may still have another log.
+pub(in crate::cluster) async fn standbys(cluster: &Cluster, client: &Client) -> Vec<String> {
+    if !cluster.has_peer() || !cluster.core.standby.state().is_member() {
+        return Vec::new();
+    }
+
+    let members = membership::members_at_any(cluster, client, cluster.peer_name_servers(), TIMEOUT).await;
+    let mut standbys = Vec::new();
+    for (id, address) in members.unwrap_or_default() {
+        if id == MASTER_ID {
+            continue;
+        }
+        let Ok(contact) = kinship::query(cluster, client, &address).await else { continue };
+        let broker = Listed { address, contact: Some(Ok(contact)), ..Listed::default() };
+
+        let report = own(cluster).report_of_kin(&broker);
+        if report.is_some_and(|report| report.state() == StandbyState::Standby && !report.is_rejoining) {
+            standbys.push(broker.address);
+        }
+    }
+    standbys
 }
 
 /// What the rules must know about this broker.

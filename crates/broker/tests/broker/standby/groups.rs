@@ -16,7 +16,7 @@ use crate::group::Group;
 use crate::support::*;
 
 /// Starts a master in the east and its standby in the west, and waits until the west lists that master.
-async fn pair(names: &[Cluster; 2], change: impl FnOnce(&mut BrokerSettings)) -> [Rig; 2] {
+pub(crate) async fn pair(names: &[Cluster; 2], change: impl FnOnce(&mut BrokerSettings)) -> [Rig; 2] {
     let clock = still_clock();
     let master = Rig::with_clock(clock.clone(), |settings| {
         settings.broker.namesrv_addr = names[EAST].namesrv_addr().into();

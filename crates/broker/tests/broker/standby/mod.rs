@@ -5,7 +5,7 @@ mod failover;
 mod following;
 mod former_master;
 mod group_id;
-mod groups;
+pub(crate) mod groups;
 mod isolation;
 mod metrics;
 mod mishaps;
