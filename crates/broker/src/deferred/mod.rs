@@ -57,12 +57,16 @@ impl Deferred {
         !self.has_own_offsets.load(Ordering::Acquire) && !self.timer.has_delivered.load(Ordering::Acquire)
     }
 
-    /// Whether another broker may follow this one's progress.
+    /// Whether another broker may follow this one's progress. A standby does, and a bucket does not.
     fn may_have_replica(&self) -> bool {
         let core = &*self.core;
+        if core.role.is_elected() || !core.settings().broker.peer_namesrv_addr.is_empty() {
+            return true;
+        }
+
         let record = core.lineage.snapshot(&core.store);
         // A broker that no other broker can find has no history.
-        core.role.is_elected() || (record.slave_count > 0 && !record.history.terms.is_empty())
+        record.slave_count > 0 && !record.history.terms.is_empty()
     }
 
     /// The progress of the delay levels, as far as their deliveries are flushed.

@@ -38,7 +38,7 @@ use crate::error::StartError;
 use crate::lite::Lite;
 use crate::metadata::groups::Groups;
 use crate::metadata::history_files;
-use crate::metadata::lineage::{Lineage, Seal, has_replicas};
+use crate::metadata::lineage::{Lineage, Seal, copies_lost_end};
 use crate::metadata::lite_offsets::LiteOffsets;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persister::Table;
@@ -100,7 +100,7 @@ impl Broker {
         let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), clock.now_ms()));
         let options = StoreOptions {
             bit_maps: Some(Arc::clone(&filters) as Arc<dyn BitMaps>),
-            keeps_damaged_end: !has_replicas(&settings, &*disk),
+            keeps_damaged_end: !copies_lost_end(&settings, &*disk),
             ..store_options
         };
         let (store, mut offsets, history) = std::thread::scope(|scope| {

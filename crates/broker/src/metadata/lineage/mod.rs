@@ -232,8 +232,9 @@ impl Lineage {
     }
 }
 
-/// Whether other brokers or a bucket have copies of the log, as far as is known before the store is opened.
-pub(crate) fn has_replicas(settings: &BrokerSettings, disk: &dyn Disk) -> bool {
+/// Whether this broker would copy a lost end of its log again, from its group or its bucket, as far as is known before the
+/// store is opened. No master copies from a standby.
+pub(crate) fn copies_lost_end(settings: &BrokerSettings, disk: &dyn Disk) -> bool {
     if settings.elects_master() || settings.broker.broker_id != MASTER_ID || settings.tier_url().is_some() {
         return true;
     }
