@@ -12,7 +12,7 @@ use std::io;
 use foldhash::HashMap;
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::properties::{self, name};
-use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::message::record::{CRC_PROPERTY_UNSET, RecordView};
 use raptormq_protocol::names::{REVIVE_TOPIC_PREFIX, SELF_TEST_TOPIC};
 
 use super::dequeue::{Destination, DueRecord, STEP_BYTES_MAX, STEP_COUNT_MAX, Stamps};
@@ -87,6 +87,7 @@ impl Waiting {
 /// The log offset before which this record of the timer topic makes entries void.
 ///
 /// A copy has it, negated, in the field for a transaction's offset. Unlike a property, a producer cannot set that.
+/// The field then has no space for a checksum, so the copy ends with [`CRC_PROPERTY_UNSET`].
 pub(super) fn carried_to(view: &RecordView<'_>) -> Option<i64> {
     view.prepared_transaction_offset.checked_neg().filter(|offset| (1..=view.log_offset).contains(offset))
 }
@@ -240,7 +241,7 @@ impl Timer {
             (RECALL_ALIAS_PROPERTY, "true"),
         ];
         let text = properties::changed("", &pairs.map(|(name, value)| (name, Some(value))));
-        staging.put(&self.queue, &NewMessage { properties: &[&text], ..message })
+        staging.put(&self.queue, &NewMessage { properties: &[&text, CRC_PROPERTY_UNSET], ..message })
     }
 
     /// Whether a record of the timer topic is neither due nor replaced by a copy.

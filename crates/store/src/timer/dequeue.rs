@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
 use raptormq_protocol::message::properties::{self, name};
-use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::message::record::{CRC_PROPERTY_UNSET, RecordView};
 
 use super::carry::BegunSlot;
 use super::format::TimerEntry;
@@ -386,15 +386,31 @@ impl DueRecord<'_> {
             // Writing to a string does not fail.
             let _ = write!(added, "{name}\u{1}{value}\u{2}");
         }
+
+        // A CRC among the properties is right only for the record that has it.
+        let may_be_sealed = carried_to > 0 || view.prepared_transaction_offset < 0;
+        let unsealed = may_be_sealed.then(|| properties::changed(text, &[(name::CRC32, None)]));
+        let text = unsealed.as_deref().unwrap_or(text);
         let kept = was_rolled.then(|| properties::changed(text, &stamps.map(|(name, _)| (name, None))));
+        let kept = kept.as_deref().unwrap_or(text);
+
         let mut put = |pieces: &[&str]| {
             staging
                 .put(queue, &NewMessage { prepared_transaction_offset: -carried_to, ..NewMessage::again(view, pieces) })
         };
-        match put(&[kept.as_deref().unwrap_or(text), &added]) {
-            // The added properties exceed a limit, so store the message unchanged.
-            Err(PutError::PropertiesSizeExceeded(_) | PutError::MessageSizeExceeded(_)) => put(&[text]),
-            staged => staged,
+        if carried_to > 0 {
+            let staged = put(&[kept, &added, CRC_PROPERTY_UNSET]);
+            if !exceeds_limit(&staged) {
+                return staged;
+            }
         }
+
+        let staged = put(&[kept, &added]);
+        // Without space for the added properties, the message is stored unchanged.
+        if exceeds_limit(&staged) { put(&[text]) } else { staged }
     }
+}
+
+fn exceeds_limit(staged: &Result<Slot, PutError>) -> bool {
+    matches!(staged, Err(PutError::PropertiesSizeExceeded(_) | PutError::MessageSizeExceeded(_)))
 }

@@ -7,8 +7,10 @@
 //!
 //! The CRC starts from the distance, and covers the bytes before the field and those after the body. The lengths of a
 //! record must add up, which protects that of the body.
+//!
+//! A negative offset needs the whole field. Such a record is [sealed](seal) instead, if it has the property for that.
 
-use super::{BODY_LEN_AT, LOG_OFFSET_AT, RecordView, SYS_FLAG_AT};
+use super::{BODY_LEN_AT, CRC_PROPERTY_UNSET, LOG_OFFSET_AT, RecordView, SYS_FLAG_AT, seal, sealed};
 use crate::message::sys_flag;
 
 const FIELD_BYTES: usize = size_of::<i64>();
@@ -21,7 +23,7 @@ const MARKER_SHIFT: u32 = DISTANCE_BITS + CRC_BITS;
 const MARKER: i64 = 0b0101 << MARKER_SHIFT;
 
 /// Gives a record a checksum, after its last [`patch`](super::patch). It gets none if its prepared transaction offset
-/// is negative, or not within the 64 GiB before the record.
+/// is not within the 64 GiB before the record, unless that is negative and the record ends with [`CRC_PROPERTY_UNSET`].
 ///
 /// # Panics
 /// When `record` is not the whole of what [`encode`](super::encode) has written.
@@ -34,6 +36,7 @@ pub fn add_checksum(record: &mut [u8]) {
             distance @ 1..=DISTANCE_MAX => distance,
             _ => return,
         },
+        _ if record.ends_with(CRC_PROPERTY_UNSET.as_bytes()) => return seal(record),
         _ => return,
     };
 
@@ -65,7 +68,12 @@ impl RecordView<'_> {
         let record = &bytes[..self.size];
         let field_at = field_at(record);
         let field = i64::from_be_bytes(read(record, field_at));
-        self.crc_matches() && (!is_checksum(field) || field == compute(record, field_at, distance(field)))
+        if is_checksum(field) {
+            return self.crc_matches() && field == compute(record, field_at, distance(field));
+        }
+
+        // Zeros at the end of the properties would have erased the seal too.
+        self.crc_matches() && (field >= 0 || sealed(record).unwrap_or(!self.properties_bytes.ends_with(&[0])))
     }
 }
 

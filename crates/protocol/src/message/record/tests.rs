@@ -77,6 +77,28 @@ fn a_checksum_covers_every_bit_and_leaves_the_fields_as_they_were() {
 }
 
 #[test]
+fn a_record_with_a_negative_offset_is_sealed_instead() {
+    let is_intact = |record: &[u8]| RecordView::parse(record).is_ok_and(|view| view.is_intact(record));
+    let plain = RecordParts { prepared_transaction_offset: -5, ..parts() };
+    assert!(is_intact(&encoded(&plain)));
+
+    let mut record = encoded(&RecordParts { properties: &["TAGS\u{1}TagA\u{2}", CRC_PROPERTY_UNSET], ..plain });
+    add_checksum(&mut record);
+    assert!(is_intact(&record));
+    assert_eq!(RecordView::parse(&record).unwrap().prepared_transaction_offset, -5);
+
+    for bit in 0..(record.len() - CRC_PROPERTY_UNSET.len()) * 8 {
+        let mut flipped = record.clone();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        assert!(!is_intact(&flipped), "bit {bit}");
+    }
+
+    let tag_at = record.len() - CRC_PROPERTY_UNSET.len() - 3;
+    record[tag_at..].fill(0);
+    assert!(!is_intact(&record));
+}
+
+#[test]
 fn a_checksum_has_its_stored_form_unless_the_field_has_no_space() {
     let field = |prepared_transaction_offset, log_offset| {
         let mut record = encoded(&RecordParts { prepared_transaction_offset, ..parts() });

@@ -112,7 +112,42 @@ fn a_copy_is_hardly_larger_than_its_original() {
     let end = rig.store.log_max_offset();
     carry(&rig, &rig.load(), end);
     let growth = (rig.store.log_max_offset() - end) - (end - start);
-    assert!((0..32).contains(&growth), "{growth}");
+    assert!((0..52).contains(&growth), "{growth}");
+}
+
+#[test]
+fn a_copy_with_a_changed_property_waits_for_its_repair() {
+    let disk = MemoryDisk::default();
+    let before = Rig::on(&disk, 0);
+    before.send("a", 5000);
+    let timer = before.load();
+    for _ in 0..2 {
+        carry(&before, &timer, before.store.log_max_offset());
+    }
+    before.flush(&timer);
+    // Recovery would cut off a damaged last record.
+    put(&before.store, "Other", 0, &message(b"last", &[]));
+    before.store.close().unwrap();
+
+    let disk = disk.after_kill();
+    let rig = Rig::on(&disk, 1000);
+    let timer = rig.load();
+    let flip = || {
+        disk.damage("/store/commitlog/00000000000000000000".as_ref(), |log| {
+            let name = b"REAL_TOPIC\x01";
+            let at = log.windows(name.len()).rposition(|window| window == name).unwrap();
+            log[at + name.len()] ^= 1;
+        });
+    };
+
+    flip();
+    rig.clock.set(START_MS + 5000);
+    let error = rig.work(&mut Dequeue::new(&timer, &rig.store)).unwrap_err();
+    assert!(raptormq_store::is_damage_error(&error), "{error}");
+
+    flip();
+    assert_eq!(rig.run(&rig.load(), 5000), "a");
+    assert_eq!(rig.messages("T")[0].property("__CRC32#"), None);
 }
 
 fn timer_log_file_count(disk: &MemoryDisk) -> usize {
