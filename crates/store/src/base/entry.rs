@@ -141,6 +141,11 @@ impl BatchQueueEntry {
     pub fn end_offset(&self) -> i64 {
         self.base_offset.saturating_add(self.count.into())
     }
+
+    /// Queue offsets of the record's messages.
+    pub(crate) fn offsets(&self) -> std::ops::Range<i64> {
+        self.base_offset..self.end_offset()
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use super::manifest::{End, Manifest, SegmentInfo};
 use super::repair::unless_corrupt;
 use super::segment::{Keyed, SegmentBuilder};
 use crate::base::filler::is_void;
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::ReadError;
 use crate::consume_queue::Queue;
 use crate::maintenance::retention::backlog::SeekCount;
@@ -155,7 +156,7 @@ impl Store {
         let mut copy = Copy { builder: SegmentBuilder::default(), manifest: Manifest::clone(&base) };
         if base.end.offset == 0 {
             // An offset may be within a batch.
-            let first = queue.offset_at(&shared.files, queue.position_of(&shared.files, from)?)?;
+            let first = queue.offset_at(&shared.files, shared.checked_position(queue, from, ReadMode::Disk)?)?;
             copy.manifest.backlog_from = Some(first.min(from));
             copy.manifest.end = End { offset: first, log_end, last_log_offset: -1 };
         }

@@ -54,6 +54,39 @@ impl Queue {
         Ok((count == 1).then(|| BatchQueueEntry::decode(&bytes)))
     }
 
+    /// Like `batch_entry_with`, with the offset at which the next entry begins or the queue ends.
+    pub(crate) fn batch_entry_and_next(
+        &self,
+        files: &QueueFiles,
+        position: i64,
+        mode: ReadMode,
+    ) -> io::Result<Option<(BatchQueueEntry, i64)>> {
+        let mut both = [[0; BATCH_ENTRY_BYTES]; 2];
+        let count = if position < 0 { 0 } else { self.read(files, position, both.as_flattened_mut(), mode)? };
+        let next = match count {
+            0 => return Ok(None),
+            1 => self.batch_entry_with(files, position + 1, mode)?,
+            _ => Some(BatchQueueEntry::decode(&both[1])),
+        };
+
+        let next_offset = next.map_or_else(|| self.max_offset(), |next| next.base_offset);
+        Ok(Some((BatchQueueEntry::decode(&both[0]), next_offset)))
+    }
+
+    /// Offset of the first message in the entry that holds the message at an offset. That offset itself if no entry does.
+    pub(crate) fn entry_start(&self, files: &QueueFiles, offset: i64, mode: ReadMode) -> io::Result<i64> {
+        if self.queue_type == QueueType::Simple {
+            return Ok(offset);
+        }
+
+        let position = self.position_of_with(files, offset, mode)?;
+        match self.batch_entry_with(files, position, mode) {
+            // The queue was trimmed meanwhile.
+            Err(_) if offset < self.local_min_offset() => Ok(offset),
+            entry => Ok(entry?.map_or(offset, |entry| entry.base_offset.max(0).min(offset))),
+        }
+    }
+
     /// Position of the entry that holds the message at an offset, or of the next one when no entry does.
     pub(crate) fn position_of(&self, files: &QueueFiles, queue_offset: i64) -> io::Result<i64> {
         self.position_of_with(files, queue_offset, ReadMode::Disk)
@@ -115,11 +148,25 @@ impl Queue {
 
     /// Sets the first position and updates the minimum offset.
     pub(super) fn set_batch_first(&self, positions: &Positions, files: &QueueFiles, first: i64) -> io::Result<()> {
-        let min = self.batch_entry(files, first)?.map_or_else(|| self.max_offset(), |entry| entry.base_offset);
+        let min = self.batch_min_offset(files, first)?;
         // In this order, so that a reader whose search began at the new position sees that its offset is gone.
         self.set_local_min_offset(min);
         positions.first.store(first, Ordering::Release);
         Ok(())
+    }
+
+    /// Where the queue begins with the entry at a position. Of an entry that may be damaged, the previous one tells that.
+    fn batch_min_offset(&self, files: &QueueFiles, first: i64) -> io::Result<i64> {
+        let Some(entry) = self.batch_entry(files, first)? else { return Ok(self.max_offset()) };
+        // Their files may be gone or unreadable.
+        let neighbor = |position| self.batch_entry(files, position).ok().flatten();
+        let next_offset = neighbor(first + 1).map_or_else(|| self.max_offset(), |next| next.base_offset);
+        if entry.count > 0 && entry.end_offset() == next_offset {
+            return Ok(entry.base_offset);
+        }
+
+        let previous = neighbor(first - 1).filter(BatchQueueEntry::is_written);
+        Ok(previous.map_or(entry.base_offset, |previous| previous.end_offset()))
     }
 
     /// Sets the range of positions and updates the offsets. A queue without entries ends at `empty_offset`.

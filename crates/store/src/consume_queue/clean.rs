@@ -1,7 +1,6 @@
 //! Queues whose first messages were deleted with their log files.
 
 use std::io;
-use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::Queue;
@@ -83,10 +82,12 @@ impl Queue {
                 first = self.partition_point(files, second..end, &mut is_in_log)?;
             }
 
-            // A batch queue takes its minimum offset from its first entry, so it cannot begin with a damaged one.
+            // A batch queue can begin with a damaged entry only after an intact one, which tells its minimum offset.
             let found = first;
-            while self.batch.is_none()
-                && let Some(doubtful) = doubtful_entry(old_first..first, log_min, |at| self.entry(files, at))?
+            let may_go_back = self.batch.is_none()
+                || first > old_first && self.entry(files, old_first)?.is_some_and(|entry| entry.is_written());
+            while may_go_back
+                && let Some(doubtful) = doubtful_entry((old_first..first).rev(), log_min, |at| self.entry(files, at))?
             {
                 first = self.partition_point(files, old_first..doubtful, &mut is_in_log)?;
             }
@@ -110,15 +111,15 @@ impl Queue {
     }
 }
 
-/// Checks the result of a binary search, by which the entries in `earlier` precede a log offset. Damage that the search has
-/// met would be at their end. Returns the position of an entry there that does not show it, before which to search again.
+/// Checks the result of a binary search, by which the entries in `earlier`, the last one first, precede a log offset. Damage
+/// that the search has met would be at their end. Returns an entry there that does not show it, before which to search again.
 pub(crate) fn doubtful_entry(
-    earlier: Range<i64>,
+    earlier: impl Iterator<Item = i64>,
     log_offset: i64,
     entry_at: impl Fn(i64) -> io::Result<Option<QueueEntry>>,
 ) -> io::Result<Option<i64>> {
     // The last entry may point to a wrong place, which only the one before it shows.
-    for position in earlier.rev().take(2) {
+    for position in earlier.take(2) {
         if let Some(entry) = entry_at(position)?
             && !entry.is_blank()
             && (!entry.is_written() || entry.log_offset >= log_offset)

@@ -13,6 +13,13 @@ use crate::base::entry::{BatchQueueEntry, QueueEntry, QueueType};
 /// Before the start of any log that has lost a file.
 const PLACEHOLDER: QueueEntry = QueueEntry { log_offset: 0, size: 1, tags_code: 0 };
 
+impl BatchQueueEntry {
+    /// A placeholder for one message that is not in the log.
+    pub(crate) fn expired(offset: i64) -> BatchQueueEntry {
+        BatchQueueEntry { unit: PLACEHOLDER, store_timestamp_ms: 0, base_offset: offset, count: 1 }
+    }
+}
+
 impl Queue {
     /// Whether the queue has no local message, and ends before an offset.
     pub(crate) fn can_continue_at(&self, end: i64) -> bool {
@@ -29,11 +36,7 @@ impl Queue {
         files.remove(self)?;
         let position = match self.queue_type {
             QueueType::Simple => files.write(self, end - 1, &PLACEHOLDER.encode()).map(|()| end)?,
-            QueueType::Batch => {
-                let entry =
-                    BatchQueueEntry { unit: PLACEHOLDER, store_timestamp_ms: 0, base_offset: end - 1, count: 1 };
-                files.write(self, 0, &entry.encode()).map(|()| 1)?
-            }
+            QueueType::Batch => files.write(self, 0, &BatchQueueEntry::expired(end - 1).encode()).map(|()| 1)?,
         };
         self.set_empty(position, end, Some(PLACEHOLDER));
         Ok(())

@@ -296,6 +296,12 @@ impl Queue {
         self.batch.as_ref().map_or_else(|| self.max_offset(), |batch| batch.end.load(Ordering::Acquire))
     }
 
+    /// [`Queue::end`] and [`Queue::max_offset`] at one moment.
+    pub(crate) fn end_and_max_offset(&self) -> (i64, i64) {
+        let _tail = self.tail.lock();
+        (self.end(), self.max_offset())
+    }
+
     /// Adds the next entry, to be read from now on; returns whether it is time to write the tail out. Called under the
     /// dispatch lock, so in the order of the log.
     pub(crate) fn push(&self, new: &NewEntry<'_>) -> bool {
@@ -482,14 +488,17 @@ impl Queue {
         Ok(true)
     }
 
-    /// Writes some positions of a simple queue's file again, in one write. Returns `false`, and changes nothing, if
-    /// `entry_at` lacks the entry of a message.
-    pub(crate) fn rewrite_entries(
+    /// Writes some positions again, in one write for each file. Returns `false`, and changes no file, if `entry_at` lacks
+    /// a written entry. That function runs under the tail's lock.
+    pub(crate) fn rewrite_entries<const BYTES: usize>(
         &self,
         files: &QueueFiles,
         positions: std::ops::Range<i64>,
-        entry_at: impl Fn(i64) -> Option<QueueEntry>,
+        entry_at: impl Fn(i64) -> Option<[u8; BYTES]>,
     ) -> io::Result<bool> {
+        debug_assert_eq!(BYTES, self.queue_type.entry_bytes());
+
+        let first = self.first();
         let tail = self.tail.lock();
         if self.is_deleted() || positions.start > tail.written {
             return Ok(false);
@@ -497,12 +506,18 @@ impl Queue {
 
         let mut bytes = Vec::new();
         for position in positions.start..positions.end.min(tail.written) {
-            let expired = (position < self.first()).then_some(QueueEntry::BLANK);
-            let Some(entry) = entry_at(position).or(expired) else { return Ok(false) };
-            bytes.extend_from_slice(&entry.encode());
+            let Some(entry) = entry_at(position) else { return Ok(false) };
+            bytes.extend_from_slice(&entry);
+
+            // The bound may stem from a damaged entry. Both entry formats start with the same fields.
+            if position == first
+                && let Some(unit) = entry.first_chunk().map(QueueEntry::decode)
+            {
+                self.first_log_offset.fetch_min(unit.log_offset, Ordering::AcqRel);
+            }
         }
 
-        bytes.resize((positions.end - positions.start) as usize * ENTRY_BYTES, 0);
+        bytes.resize((positions.end - positions.start) as usize * BYTES, 0);
         files.write(self, positions.start, &bytes).map(|()| true)
     }
 

@@ -68,6 +68,8 @@ impl Store {
         if queue.is_lite() {
             return Ok(false);
         }
+
+        let offset = queue.entry_start(&self.shared.files, offset, mode)?;
         if queue.is_first_but_before(offset, entry.log_offset) {
             return Ok(true);
         }

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use raptormq_protocol::message::record::RecordView;
 
 use super::{DAMAGE_MAX, Damage, DamagedPlace, DamagedRange, Evidence, LOST_ENTRIES_MAX, NAMED_MAX, Suspicion};
+use crate::archive::error::is_damage_error;
 use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::filler::{self, Content, Filler};
 use crate::base::layout::BLANK_BYTES_MIN;
@@ -57,6 +58,7 @@ impl Store {
             results.push(match suspicion {
                 Suspicion::Record(log_offset) => self.examine_records(log_offset),
                 Suspicion::Entry(queue, offset) => self.examine_entries(&queue, offset),
+                Suspicion::BatchEntry(queue, position) => self.examine_batch_entry(&queue, position),
                 Suspicion::SideLog(queue) => self.examine_side_log(&queue),
             });
         }
@@ -336,7 +338,11 @@ impl Store {
         let shared = &*self.shared;
         let mut queued = Vec::new();
         for queue in self.queues().iter().filter(|queue| !queue.is_lmq) {
-            let offsets = self.offsets_in_log(queue, 0, log.clone())?;
+            let offsets = match self.offsets_in_log(queue, 0, log.clone()) {
+                // The rebuild of that queue's entries may be waiting for this range.
+                Err(error) if is_damage_error(&error) => continue,
+                offsets => offsets?,
+            };
             let mut queue_offset = offsets.start;
             while queue_offset < offsets.end {
                 let position = queue.position_of(&shared.files, queue_offset)?;
@@ -480,14 +486,7 @@ impl Shared {
     /// An entry with the tags code of its record. `None` unless that record is in the log, intact, and the one that its
     /// queue has at this offset.
     fn right_entry(&self, queue: &Queue, offset: i64, entry: &QueueEntry) -> io::Result<Option<QueueEntry>> {
-        let is_in_log = entry.size > 0
-            && entry.log_offset >= self.log.min_offset()
-            && entry.log_end() <= self.log.appended.value().min(self.log.next_segment_start(entry.log_offset));
-        if !is_in_log || entry.is_blank() {
-            return Ok(None);
-        }
-
-        let record = self.log.salvage(entry.log_offset..entry.log_end())?.into_readable_start();
+        let record = self.salvage_record(entry)?;
         let Some(view) = self.checked_view(queue, offset, entry, &record) else { return Ok(None) };
         if entry.has_known_tags() && self.has_tags_of(queue, entry, &view) {
             return Ok(Some(*entry));
@@ -495,6 +494,19 @@ impl Shared {
 
         let properties = view.properties();
         Ok(Some(self.entry_for(queue, &view, &DispatchProperties::read(&[&properties]))))
+    }
+
+    /// The readable bytes to which an entry points; none unless they are within a file of the log.
+    pub(super) fn salvage_record(&self, entry: &QueueEntry) -> io::Result<Vec<u8>> {
+        let log = self.log.min_offset()..self.log.appended.value();
+        let is_in_log = entry.size > 0
+            && log.contains(&entry.log_offset)
+            && entry.log_end() <= log.end.min(self.log.next_segment_start(entry.log_offset));
+        if !is_in_log || entry.is_blank() {
+            return Ok(Vec::new());
+        }
+
+        Ok(self.log.salvage(entry.log_offset..entry.log_end())?.into_readable_start())
     }
 
     /// Parses the record of the entry at an offset. `None` unless it is intact, and the one that belongs there.

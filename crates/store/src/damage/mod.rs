@@ -8,6 +8,7 @@
 //! Only a check that begins at the start of a file decides that the log is damaged. An offset from a client, a slave or a
 //! queue entry may point into a body, which can contain anything.
 
+mod batch;
 mod entries;
 mod examine;
 mod file;
@@ -92,6 +93,8 @@ pub(crate) enum Suspicion {
     Record(i64),
     /// The entry at this offset does not lead to its intact record.
     Entry(Arc<Queue>, i64),
+    /// The entry at this position of a batch queue has wrong offsets.
+    BatchEntry(Arc<Queue>, i64),
     /// The queue's side log cannot be read.
     SideLog(Arc<Queue>),
 }
@@ -286,7 +289,10 @@ impl Suspicion {
     fn is(&self, other: &Suspicion) -> bool {
         match (self, other) {
             (Suspicion::Record(one), Suspicion::Record(other)) => one == other,
-            (Suspicion::Entry(one, at), Suspicion::Entry(other, other_at)) => Arc::ptr_eq(one, other) && at == other_at,
+            (Suspicion::Entry(one, at), Suspicion::Entry(other, other_at))
+            | (Suspicion::BatchEntry(one, at), Suspicion::BatchEntry(other, other_at)) => {
+                Arc::ptr_eq(one, other) && at == other_at
+            }
             (Suspicion::SideLog(one), Suspicion::SideLog(other)) => Arc::ptr_eq(one, other),
             _ => false,
         }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use raptormq_protocol::message::record::RecordView;
 
 use super::{DamagedPlace, DamagedRange, Evidence, Unrepaired};
-use crate::base::entry::QueueType;
+use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::properties::DispatchProperties;
 use crate::clock::Pause;
 use crate::commit_log::verify::Checked;
@@ -36,13 +36,16 @@ impl Store {
 
     /// Rebuilds the unreadable entries in the file of a queue that begins at a position.
     pub(super) fn examine_queue_file(&self, queue: &Queue, first: i64) -> io::Result<()> {
-        // The log does not show the positions of other queues' entries.
-        if queue.is_lmq || queue.queue_type != QueueType::Simple {
+        // The records of an LMQ name other queues.
+        if queue.is_lmq {
             return Ok(());
         }
 
         let unreadable = self.shared.files.unreadable_entries(queue, first)?;
-        unreadable.into_iter().try_for_each(|offsets| self.rebuild_entries(queue, offsets))
+        unreadable.into_iter().try_for_each(|positions| match queue.queue_type {
+            QueueType::Simple => self.rebuild_entries(queue, positions),
+            QueueType::Batch => self.rebuild_batch_entries(queue, positions),
+        })
     }
 
     /// Finds all entries before it writes any, because only the write of a whole page succeeds.
@@ -66,8 +69,13 @@ impl Store {
         };
         self.walk_checking(from..until, &mut look)?;
 
+        let first = queue.first();
+        let entry_at = |offset: i64| {
+            let expired = (offset < first).then_some(&QueueEntry::BLANK);
+            found.get(&offset).or(expired).map(QueueEntry::encode)
+        };
         let _maintenance = shared.maintenance.lock();
-        if !queue.rewrite_entries(&shared.files, offsets.clone(), |offset| found.get(&offset).copied())? {
+        if !queue.rewrite_entries(&shared.files, offsets.clone(), entry_at)? {
             return Err(io::Error::other(format!("cannot rebuild the unreadable entries {offsets:?} of {queue:?}")));
         }
         shared.files.sync()?;

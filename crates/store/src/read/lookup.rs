@@ -62,10 +62,10 @@ impl Store {
     fn read_local_entries(&self, queue: &Queue, from: i64, count: usize) -> io::Result<Vec<QueueEntry>> {
         let mut entries = Vec::new();
         if queue.queue_type == QueueType::Batch {
-            let mut position = queue.position_of(&self.shared.files, from)?;
+            let mut position = self.shared.checked_position(queue, from, ReadMode::Disk)?;
             while from >= queue.local_min_offset() && position < queue.end() && entries.len() < count {
-                let Some(entry) = queue.entry(&self.shared.files, position)? else { break };
-                entries.push(entry);
+                let Some(entry) = self.shared.checked_batch_entry(queue, position, ReadMode::Disk)? else { break };
+                entries.push(entry.unit);
                 position += 1;
             }
             return Ok(entries);
@@ -156,9 +156,16 @@ impl Store {
         };
 
         let entry_at = |offset: i64| self.local_entry(queue, offset, ReadMode::Disk);
+        // An offset of each of the last two entries.
+        let last_two = |offsets: Range<i64>| {
+            let last = offsets.end - 1;
+            let start =
+                if offsets.is_empty() { last } else { queue.entry_start(&self.shared.files, last, ReadMode::Disk)? };
+            io::Result::Ok([last, start - 1].into_iter().filter(move |offset| offsets.contains(offset)))
+        };
         let surely_first_from = |low: i64, log_offset: i64| {
             let mut first = first_from(low..max, log_offset)?;
-            while let Some(doubtful) = doubtful_entry(low..first, log_offset, entry_at)? {
+            while let Some(doubtful) = doubtful_entry(last_two(low..first)?, log_offset, entry_at)? {
                 first = first_from(low..doubtful, log_offset)?;
             }
             io::Result::Ok(first)
@@ -195,7 +202,7 @@ impl Store {
         }
         let (files, mut bytes) = (&self.shared.files, [0; BATCH_ENTRY_BYTES]);
         let into = &mut bytes[..queue.queue_type.entry_bytes()];
-        let count = queue.position_of_with(files, offset, mode).and_then(|at| queue.read(files, at, into, mode));
+        let count = self.shared.checked_position(queue, offset, mode).and_then(|at| queue.read(files, at, into, mode));
         // The queue may have been trimmed meanwhile.
         if offset < queue.local_min_offset() || count? == 0 {
             return Ok(None);

@@ -270,13 +270,13 @@ impl<'a> Read<'a> {
         if from >= scan_end {
             return;
         }
-        let mut position = match self.queue.position_of_with(&shared.files, from, self.mode) {
+        let mut position = match shared.checked_position(self.queue, from, self.mode) {
             _ if self.has_left_files() => return,
             Ok(position) => position,
             Err(error) => return self.stop_at(&error),
         };
         loop {
-            let entry = match self.queue.batch_entry_with(&shared.files, position, self.mode) {
+            let entry = match shared.checked_batch_entry(self.queue, position, self.mode) {
                 Ok(Some(entry)) if entry.base_offset < scan_end => entry,
                 Ok(_) => return,
                 // The queue may have been trimmed meanwhile.

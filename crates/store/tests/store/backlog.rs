@@ -321,6 +321,45 @@ fn a_damaged_entry_does_not_pass_for_an_expired_one() {
 }
 
 #[test]
+fn a_damaged_entry_of_a_batch_queue_does_not_pass_for_an_expired_one() {
+    const ENTRY_BYTES: usize = 46;
+    let stopped = Filled::new(QueueType::Batch);
+    let disk = stopped.close();
+    let first = stopped.records_of_file(1).start;
+
+    // The log offset, or the whole entry. Before the first entry, nothing shows that a log offset is wrong.
+    let cases = (first + 1..first + 8).flat_map(|number| [(number, 8), (number, ENTRY_BYTES)]);
+    for (number, zeroed_bytes) in cases.chain([(first, ENTRY_BYTES)]) {
+        let filled = stopped.reopen(disk.after_kill());
+        let path = PathBuf::from(format!("/store/batchconsumequeue/B/0/{:020}", number / 5 * 5 * ENTRY_BYTES));
+        filled.disk.damage(&path, |file| file[number % 5 * ENTRY_BYTES..][..zeroed_bytes].fill(0));
+        expire(&filled, 1);
+
+        let case = format!("{zeroed_bytes} bytes of entry {number}");
+        assert_eq!(first_record(&filled), first, "{case}");
+        if let Ok(in_log) = filled.store.offsets_in_log(&filled.queue(), 0, FILE_BYTES..i64::MAX) {
+            assert_eq!(in_log.start, filled.sent[first].offsets.start, "{case}");
+        }
+        assert_eq!(filled.consume(first), numbers(first..COUNT), "{case}");
+        assert_eq!(filled.disk.files()[&path], disk.files()[&path], "{case}");
+    }
+}
+
+#[test]
+fn an_unreadable_page_of_a_queue_with_a_side_log_is_rebuilt() {
+    for (queue_type, directory, start) in
+        [(QueueType::Simple, "consumequeue/T", 400), (QueueType::Batch, "batchconsumequeue/B", 1150)]
+    {
+        let stopped = with_backlog(queue_type, 0);
+        let filled = stopped.reopen(stopped.close());
+        filled.disk.set_unreadable(&PathBuf::from(format!("/store/{directory}/0/{start:020}")), 0, true);
+
+        assert_eq!(filled.consume(0), numbers(0..COUNT), "{queue_type:?}");
+        assert_eq!(filled.store.damage_statistics().repaired_count, 1, "{queue_type:?}");
+    }
+}
+
+#[test]
 fn a_raised_log_offset_does_not_keep_a_message_out_of_its_side_log() {
     const ENTRY_BYTES: usize = 20;
     let stopped = Filled::new(QueueType::Simple);

@@ -451,6 +451,41 @@ fn a_damaged_queue_entry_is_rebuilt_from_the_log() {
 }
 
 #[test]
+fn changed_offsets_in_a_batch_queue_skip_no_message() {
+    const ENTRY_BYTES: usize = 46;
+    type Change = fn(&mut [u8]);
+    let changes: [(&str, Change); 8] = [
+        ("raised base offset", |entry| entry[35] += 1),
+        ("base offset's high byte", |entry| entry[29] ^= 1),
+        ("negative base offset", |entry| entry[28] ^= 0x80),
+        ("raised count", |entry| entry[37] += 4),
+        ("lowered count", |entry| entry[37] -= 1),
+        ("zeros in the offsets", |entry| entry[28..38].fill(0)),
+        ("zeros", |entry| entry[..ENTRY_BYTES].fill(0)),
+        ("zeros to the end of the file", |entries| entries.fill(0)),
+    ];
+    let (replica, stopped) = twins(QueueType::Batch, options(), Stop::Clean);
+
+    // A search looks at the entry 15 first. A file has five entries.
+    for (number, first) in [(0, 0), (15, 0), (15, 15), (19, 12), (COUNT - 1, 0)] {
+        let path = Path::new("/store/batchconsumequeue/B/0").join(format!("{:020}", number / 5 * 5 * ENTRY_BYTES));
+        for (what, change) in changes {
+            let case = format!("{what} of entry {number}, read from {first}");
+            let filled = replica.reopen(stopped.after_kill());
+            filled.disk.damage(&path, |file| change(&mut file[number % 5 * ENTRY_BYTES..]));
+
+            let sent = &filled.sent[first];
+            let found = filled.store.local_log_offset_of(&filled.queue(), sent.offsets.end - 1).ok();
+            assert!(found.is_none_or(|found| found == Some(sent.log.start)), "{case}");
+
+            assert_eq!(filled.consume(first), numbers(first..COUNT), "{case}");
+            assert_eq!(filled.store.damage_statistics().repaired_count, 1, "{case}");
+            assert_eq!(filled.disk.files()[&path], stopped.files()[&path], "{case}");
+        }
+    }
+}
+
+#[test]
 fn a_filter_opens_no_record_while_the_entries_are_as_they_were_written() {
     let mut filled = Filled::empty(QueueType::Simple, options());
     for _ in 0..3 {

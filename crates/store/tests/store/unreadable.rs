@@ -122,9 +122,11 @@ fn a_page_that_can_be_read_again_loses_nothing() {
 #[test]
 fn an_unreadable_page_of_a_queue_is_rebuilt_from_the_log() {
     // A full file, and the one in which the queue ends.
-    for start in [0, 400] {
-        let (filled, replica) = twins(QueueType::Simple);
-        let path = PathBuf::from(format!("/store/consumequeue/T/0/{start:020}"));
+    let simple = [0, 400].map(|start| (QueueType::Simple, "consumequeue/T", start));
+    let batch = [0, 690, 1150].map(|start| (QueueType::Batch, "batchconsumequeue/B", start));
+    for (queue_type, directory, start) in simple.into_iter().chain(batch) {
+        let (filled, replica) = twins(queue_type);
+        let path = PathBuf::from(format!("/store/{directory}/0/{start:020}"));
         filled.disk.set_unreadable(&path, 0, true);
 
         assert_eq!(filled.consume(0), numbers(0..COUNT), "{path:?}");
