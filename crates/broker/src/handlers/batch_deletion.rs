@@ -16,7 +16,7 @@ const NAMES_MAX: usize = 100_000;
 pub(crate) fn topics(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
     let DeleteTopicListRequestBody { topic_list } = json::from_slice(call.request.body).map_err(Failure::body)?;
     check_count(&topic_list, "topic")?;
-    topic_list.iter().try_for_each(|name| topic::check_deletable(&broker.core, name))?;
+    topic_list.iter().try_for_each(|name| topic::check_deletable(broker, name))?;
     for name in &topic_list {
         call.step(|| topic::delete_one(broker, call, name))?;
     }

@@ -16,6 +16,7 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::json;
 use raptormq_protocol::key_placement::{QUEUE_READERS_FIELD, TOPIC_USE_FIELD, TopicUse, pause_advice};
+use raptormq_protocol::state::ConsumeMode;
 use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};
@@ -37,8 +38,8 @@ use crate::metadata::topics::{self, QUEUES_MAX, Topic};
 use crate::metrics::remaining;
 use crate::metrics::topic_size::TopicSize;
 use crate::stats::events::Timing;
-use crate::tables;
 use crate::tables::changes::{self, Extent};
+use crate::tables::{self, deletions};
 
 /// The maximum number of remarks in one response.
 const REMARKS_MAX: usize = 20;
@@ -286,13 +287,32 @@ pub(super) fn check_own(core: &Core, name: &str) -> Result<(), Failure> {
 }
 
 /// Like [`check_own`], but a topic may exist under an invalid name, such as the retry topic `%RETRY%group+topic`.
-pub(super) fn check_deletable(core: &Core, name: &str) -> Result<(), Failure> {
+pub(super) fn check_deletable(broker: &Broker, name: &str) -> Result<(), Failure> {
     let may_exist = names::is_storable(name) && !name.trim().is_empty();
     // The name of an LMQ could be that of a lite topic, which is deleted with its parent.
     if !may_exist || names::is_lmq(name) {
         names::check_topic(name)?;
     }
-    reject_system_topic(core, name)
+    reject_system_topic(&broker.core, name)?;
+    reject_outdated_positions(broker, name)
+}
+
+/// With an outdated member, a deletion restarts the queues at offset 0. A running consumer that pulls would keep its
+/// position, and skip that many messages of a new topic with this name.
+fn reject_outdated_positions(broker: &Broker, name: &str) -> Result<(), Failure> {
+    let core = &*broker.core;
+    let Some(member) = deletions::outdated_member(core) else { return Ok(()) };
+
+    let pulls = |group: &String| {
+        let mode = core.offsets.histories.mode(group, name);
+        matches!(mode, Some(ConsumeMode::Pull | ConsumeMode::Orderly | ConsumeMode::Broadcast))
+    };
+    let Some(group) = broker.consumers.clients.groups_of(name).into_iter().find(pulls) else { return Ok(()) };
+    Err(Failure::invalid(format!(
+        "cannot delete {name}: the slave at {} runs RaptorMQ 1.0.0, so the running consumers of group {group} would \
+         skip messages of a new topic with this name; stop them, or upgrade and start that slave",
+        member.ip()
+    )))
 }
 
 fn reject_system_topic(core: &Core, name: &str) -> Result<(), Failure> {
@@ -309,8 +329,7 @@ pub(crate) fn delete(
     call: &ChangeCall<'_, '_>,
     header: DeleteTopicRequestHeader<'_>,
 ) -> Result<Applied, Failure> {
-    let core = &*broker.core;
-    check_deletable(core, header.topic)?;
+    check_deletable(broker, header.topic)?;
     call.apply(|| {
         delete_one(broker, call, header.topic)?;
         Ok(acknowledge_deletion(broker, Table::Topics))

@@ -216,6 +216,23 @@ async fn a_slave_that_ran_1_0_0_prevents_purges_until_it_returns_upgraded() {
 }
 
 #[tokio::test]
+async fn while_a_slave_runs_1_0_0_a_topic_is_not_deleted_under_a_consumer_that_pulls() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    let consumer = rig.peer();
+    read_five(&consumer).await;
+    consumer.join("member", "g", "T", "*").await;
+    let _slave = outdated_slave(&rig).await;
+
+    let deletion = || about(RequestCode::DELETE_TOPIC_IN_BROKER, "T");
+    let (_, remark) = peer.rejected(deletion()).await;
+    assert!(remark.contains("the running consumers of group g"), "{remark}");
+
+    consumer.disconnect();
+    until("the topic is deleted", async || peer.call(deletion()).await.is_success()).await;
+}
+
+#[tokio::test]
 async fn while_a_slave_runs_1_0_0_a_purge_is_rejected_and_a_deletion_restarts_the_queues() {
     let mut rig = Rig::new();
     let peer = rig.peer();
