@@ -21,7 +21,6 @@ mod group_clients;
 pub(crate) mod ha;
 mod host;
 pub(crate) mod kinship;
-pub(crate) mod log_comparison;
 pub(crate) mod membership;
 pub(crate) mod missing;
 pub(crate) mod obstacles;

@@ -19,7 +19,7 @@ use raptormq_remoting::{Client, Connection, Request};
 use tokio::time::Instant;
 
 use super::configured::follow;
-use super::log_comparison::{LogComparison, compare_logs};
+use super::configured::log_comparison::{LogComparison, compare_logs};
 use super::{Cluster, rocksdb_master};
 use crate::base::last_warning::LastWarning;
 use crate::metadata::names;

@@ -6,11 +6,11 @@ use raptormq_leadership::configured::rules::{self, Log};
 use raptormq_remoting::Client;
 
 use super::error::FollowError;
+use super::log_comparison::{LogComparison, compare_logs};
 use super::query::Query;
 use super::remote::Remote;
 use super::report::own_report;
 use super::{master_check, saved, tail};
-use crate::cluster::log_comparison::{LogComparison, compare_logs};
 use crate::cluster::{Cluster, bucket_slave};
 use crate::core::obstacle::Obstacle;
 use crate::tables::peer;

@@ -10,6 +10,7 @@ mod error;
 pub(crate) mod follow;
 pub(crate) mod lead;
 pub(super) mod legacy;
+pub(super) mod log_comparison;
 pub(super) mod master_check;
 pub(crate) mod query;
 pub(super) mod remote;

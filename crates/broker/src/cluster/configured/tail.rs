@@ -10,11 +10,11 @@ use raptormq_store::Queue;
 use raptormq_tier::Tier;
 
 use super::error::FollowError;
+use super::log_comparison::{LogComparison, compare_logs};
 use super::query::Query;
 use super::remote::Remote;
 use super::report::own_report;
 use super::{catch_up, saved};
-use crate::cluster::log_comparison::{LogComparison, compare_logs};
 use crate::cluster::owner::clamp_offsets;
 use crate::cluster::{Cluster, bucket_slave};
 use crate::core::obstacle::{Difference, Divergence, Mismatch, Obstacle, Resolution};

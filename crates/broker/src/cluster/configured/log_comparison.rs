@@ -11,8 +11,8 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{CallError, Client, Request, Response};
 use raptormq_store::{ReadError, Store};
 
-use super::Cluster;
-use super::configured::remote::Remote;
+use super::remote::Remote;
+use crate::cluster::Cluster;
 use crate::core::obstacle::Difference;
 use crate::peers::client::RECONNECT_PAUSE;
 use crate::tables::peer::{self, PeerError};
@@ -22,7 +22,7 @@ const READ_PAUSE: Duration = Duration::from_secs(5);
 
 /// Whether a slave's log is a part of its master's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LogComparison {
+pub(in crate::cluster) enum LogComparison {
     /// The logs cannot be compared: one lacks the record, or the master serves no records to this broker.
     Unknown,
     /// The master has left a request without a response, or was busy. A later attempt may decide.
@@ -36,7 +36,7 @@ pub(super) enum LogComparison {
 ///
 /// The exception is a master that has copied a part of its log from its bucket. That master would reuse the queue offsets
 /// of the delayed and half messages that it lacks, so the last record that is not uploaded is compared too.
-pub(super) async fn compare_logs(cluster: &Cluster, client: &Client) -> LogComparison {
+pub(in crate::cluster) async fn compare_logs(cluster: &Cluster, client: &Client) -> LogComparison {
     let role = &cluster.core.role;
     let comparison = compare_last_records(cluster, client).await;
 
