@@ -120,7 +120,9 @@ impl<'a> Search<'a> {
         for queue in store.backlog_logs().into_iter().map(|log| log.queue) {
             // What has become of an old half or delayed message may have expired, and its copy alone would mislead.
             if !WAITING_TOPICS.contains(&&*queue.topic) {
-                logs.push((queue.min_offset().max(queue.local_min_offset()), queue.max_offset(), queue));
+                // A bucket has an index of its own.
+                let end = store.archived_after_side_log(&queue).unwrap_or_else(|| queue.local_min_offset());
+                logs.push((queue.min_offset(), end, queue));
             }
         }
         for queue in store.compacted_queues() {
