@@ -27,7 +27,7 @@ use crate::core::Core;
 use crate::core::quorum::{self, Scope};
 use crate::deferred::redelivery;
 use crate::deferred::schedule::Delay;
-use crate::deferred::transaction::checker::immunity_ms;
+use crate::deferred::transaction::verdict::immunity_ms;
 use crate::deferred::transaction::{End, TransactionTerm, record_ends};
 use crate::metadata::names;
 

@@ -18,6 +18,7 @@ mod ended_set;
 mod rest;
 mod superseded;
 mod undecided;
+pub(crate) mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::iter::successors;
