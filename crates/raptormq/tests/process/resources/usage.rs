@@ -72,7 +72,7 @@ async fn a_rejection_is_critical_and_ends_with_the_seek_that_it_advises() {
     let brokers = Brokers::with_second(with_small_files().on(Arc::new(disk.clone()))).await;
     brokers.add_orders().await;
     fill(&brokers.b, "Orders").await;
-    let usage = Usage { total_bytes: 100 << 30, used_bytes: 87 << 30, free_bytes: 13 << 30 };
+    let usage = Usage { total_bytes: 100 << 30, used_bytes: 89 << 30, free_bytes: 11 << 30 };
     disk.set_usage(&brokers.b.store_directory(), usage);
 
     let shown = brokers.until_shown("topic usage", " rejected billing ").await;
