@@ -8,6 +8,7 @@ use std::sync::Arc;
 use raptormq_protocol::attributes;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Queue;
+use raptormq_tier::Tier;
 
 use crate::core::Core;
 
@@ -18,6 +19,19 @@ pub(crate) const NOT_COPIED: &str =
 /// Whether any topic is a parent. Visits all topics, but takes no lock.
 pub(crate) fn has_parents(core: &Core) -> bool {
     !core.topics.lite_parents().is_empty()
+}
+
+/// A log offset before which this broker has no message of a parent topic, and expects none from another member.
+pub(crate) fn kept_from(core: &Core, tier: Option<&Tier>, parent: &str) -> i64 {
+    let store = &core.store;
+    if store.lacks_lite_backlog() || store.may_lack_backlog_of(parent) {
+        return 0;
+    }
+
+    // Read first, because a file is deleted after its backlog was copied. Side logs can be older than the bucket.
+    let log_min = store.log_min_offset();
+    let elsewhere = store.side_logs_from(parent).into_iter().chain(tier.map(|tier| tier.kept_from(parent)));
+    elsewhere.fold(log_min, i64::min)
 }
 
 /// The groups of each parent topic, as they were when this was created.
@@ -47,16 +61,24 @@ impl<'a> Backlog<'a> {
         Backlog { core, groups }
     }
 
-    /// Whether a group may still want a message of this lite topic.
+    /// Whether a group may still want a message of this lite topic. Does not wait for the disk.
     pub(crate) fn is_wanted(&self, queue: &Queue) -> bool {
-        self.wanted_from(queue) < queue.max_offset()
-    }
-
-    /// An offset before which no group wants a message of this lite topic. Does not wait for the disk.
-    pub(crate) fn wanted_from(&self, queue: &Queue) -> i64 {
         let lite_offsets = &self.core.lite_offsets;
         let offsets = self.groups_of(queue).map(|group| lite_offsets.known(group, queue).unwrap_or(0));
-        offsets.min().unwrap_or(0).max(queue.min_offset())
+        offsets.min().unwrap_or(0).max(queue.min_offset()) < queue.max_offset()
+    }
+
+    /// The offset from which replicas must keep a lite topic after it has left their logs, if they must keep anything.
+    /// May wait for the disk.
+    pub(crate) fn replicated_from(&self, queue: &Queue) -> io::Result<Option<i64>> {
+        // A bucket has the messages for a later group too.
+        let is_kept = self.groups_of(queue).next().is_some() || self.core.store.has_archive();
+        if !is_kept || !self.is_wanted(queue) || self.is_expired(queue) {
+            return Ok(None);
+        }
+
+        let from = self.first_wanted(queue)?.max(queue.min_offset());
+        Ok((from < queue.max_offset()).then_some(from))
     }
 
     /// The number of unexpired messages in a range of the log that a group of their parent has not consumed, or

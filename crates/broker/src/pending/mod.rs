@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raptormq_config::backoff::Backoff;
-use raptormq_store::{Inquiry, Store};
+use raptormq_store::Inquiry;
 use raptormq_tier::Tier;
 
 use self::census::{Census, IdleWheel};
@@ -22,7 +22,7 @@ use crate::base::last_warning::LastWarning;
 use crate::core::Core;
 use crate::deferred::Deferred;
 use crate::deferred::alarm::Alarm;
-use crate::lite::backlog::Backlog;
+use crate::lite::backlog::{Backlog, kept_from};
 use crate::pop::Pops;
 use crate::pop::worker::safe_end;
 
@@ -123,23 +123,8 @@ impl LiteEntries {
             return Ok(());
         }
         let began = Instant::now();
-        // Side logs can be older than the bucket.
-        let kept_from = |parent: &str| {
-            let elsewhere_from = tier.map_or(log_min, |tier| tier.kept_from(parent));
-            side_logs_from(&core.store, parent).min(elsewhere_from)
-        };
-        let first = Backlog::new(core).first_log_offset(log_min, kept_from);
+        let first = Backlog::new(core).first_log_offset(log_min, |parent| kept_from(core, tier, parent));
         *self = LiteEntries { log_min, at: Instant::now(), rest: began.elapsed() * REST_FACTOR };
         first.map(|log_offset| core.store.keep_lite_entries_from(log_offset))
     }
-}
-
-/// The log offset of the first message in a topic's side logs, or 0 while those may still grow at their front.
-fn side_logs_from(store: &Store, topic: &str) -> i64 {
-    if store.may_lack_backlog_of(topic) {
-        return 0;
-    }
-
-    let logs = store.backlog_logs().into_iter().filter(|log| log.queue.topic == topic);
-    logs.filter_map(|log| log.oldest).map(|oldest| oldest.log_offset).min().unwrap_or(i64::MAX)
 }

@@ -34,8 +34,8 @@ pub struct AwaitedTopics {
     pub is_open: bool,
     /// Whether the group may know where LMQs end that have no message here; see [`Store::continue_lmqs`](crate::Store::continue_lmqs).
     pub lacks_lmq_ends: bool,
-    /// Whether the group may have entries of lite topics from before the log, whose messages are in the archive. No
-    /// lite topic is created meanwhile, because it would reuse their offsets.
+    /// Whether the group may have entries of lite topics from before the log, whose messages are in side logs or the
+    /// archive. No lite topic is created meanwhile, because it would reuse their offsets.
     pub lacks_lite_backlog: bool,
     pub(crate) revision: u64,
 }

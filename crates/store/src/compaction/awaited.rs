@@ -120,6 +120,17 @@ impl Shared {
         self.disk.replace(&self.options.root.join(FILE), awaited.encode().as_bytes()).map_err(in_file)
     }
 
+    /// Durably awaits the backlog of the lite topics, at a running replica that has found a part of it missing.
+    pub(crate) fn await_lite_copy(&self) -> io::Result<()> {
+        let _awaiting = self.compaction.awaiting.lock();
+        let awaited = self.queues.policy.awaited.read().clone();
+        if awaited.lacks_lite_backlog || self.is_closed.load(Ordering::Acquire) {
+            return Ok(());
+        }
+
+        self.save_awaited(AwaitedTopics { lacks_lite_backlog: true, ..awaited })
+    }
+
     /// Runs `skip`, which makes the log of a replica begin at `log_offset`.
     pub(crate) fn skip_log_to<T>(&self, log_offset: i64, skip: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let skip = || {

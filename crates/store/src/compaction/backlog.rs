@@ -80,6 +80,12 @@ impl Store {
         logs
     }
 
+    /// The log offset of the first message in a topic's side logs, if they have one. Does not read the disk.
+    pub fn side_logs_from(&self, topic: &str) -> Option<i64> {
+        let logs = self.shared.compaction.logs_of(topic);
+        logs.iter().filter_map(|(_, log)| Some(log.manifest().segments.first()?.span.log_offsets.0)).min()
+    }
+
     /// The offset from which this disk has every message of a queue, in its side log or in the commit log. May block on
     /// the disk.
     pub fn kept_from(&self, queue: &Queue) -> io::Result<i64> {

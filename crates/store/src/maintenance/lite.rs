@@ -66,8 +66,11 @@ impl Store {
     }
 
     /// Gives a lite topic the entries that another replica of this log has before `log_start`, each with its offset.
-    /// Their messages are read from the archive. `generation` and `last_stored_ms` are those of the lite topic there.
-    /// Does nothing unless the log begins at `log_start`, and the lite topic's later entries continue these.
+    /// `generation` and `last_stored_ms` are those of the lite topic there. The store [awaits](Store::lacks_lite_backlog)
+    /// the backlog of the lite topics from then on, until the caller reports it as complete.
+    ///
+    /// Does nothing unless the log begins at `log_start`, the lite topic lacks the first of the entries, and its later
+    /// entries continue them.
     pub fn copy_lite_beginning(
         &self,
         name: &str,
@@ -89,6 +92,15 @@ impl Store {
         if !(names::is_lite(name) && entries.iter().all(is_valid) && ascend) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("the entries of {name} are invalid")));
         }
+
+        if let Some(own) = shared.queues.lite.get(name).filter(|own| own.max_offset() > 0) {
+            let next = entries[entries.len() - 1].0 + 1;
+            if own.min_offset() <= min_offset || !own.continues_links(links, log_start, next)? {
+                return Ok(());
+            }
+        }
+        shared.await_lite_copy()?;
+
         let _maintenance = shared.maintenance.lock();
         if shared.is_closed.load(Ordering::Acquire) || shared.log.min_offset() != log_start {
             return Ok(());

@@ -36,7 +36,7 @@ impl Copier {
         self.0.retain(|source, _| sources.contains(source));
         for source in sources {
             let copy = self.0.entry(source.clone()).or_default();
-            match copy.step(&core, &group.client, &source).await {
+            match copy.step(&core, group.cluster.tiering.tier(), &group.client, &source).await {
                 Ok(Some(awaited)) => return release(group, awaited),
                 Ok(None) => return,
                 Err(error) => group.warn(PART, &error),

@@ -1,12 +1,13 @@
 //! Copies the backlog of lite topics that is older than a slave's commit log from its master.
 //!
-//! With tiered storage, such messages are read from the bucket, through entries that only the brokers have. A slave
-//! lacks those entries if it is new, has skipped a part of the log, or has rebuilt its lite topics. So after each start,
-//! skip and change of master, the slave lists the lite topics with such a backlog. It then copies the missing entries
-//! and the groups' offsets.
+//! Such messages are read from side logs or the bucket, through entries that only the brokers have. A slave lacks those
+//! entries if it is new, has skipped a part of the log, or has rebuilt its lite topics. It also lacks them if it has dropped
+//! consumed messages before its master, and a group then moves back to them or is created. So the slave regularly lists
+//! the lite topics with such a backlog. It then copies the missing entries and the groups' offsets.
 //!
-//! After a skip, or a rebuild that has lost such entries, the store [awaits](AwaitedTopics::lacks_lite_backlog) the copy.
-//! A master then copies from its slaves, and meanwhile serves no lite pop and creates no lite topic.
+//! After a skip, a rebuild that has lost such entries, or the first copied entry, the store
+//! [awaits](AwaitedTopics::lacks_lite_backlog) the rest. A master then copies from its slaves, and meanwhile serves no
+//! lite pop and creates no lite topic.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,11 +17,12 @@ use raptormq_protocol::lite::split_queue_name;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::Client;
 use raptormq_store::{AwaitedTopics, QueueEntry, Store};
+use raptormq_tier::Tier;
 use serde::{Deserialize, Serialize};
 
 use super::LiteSync;
 use crate::core::Core;
-use crate::lite::backlog::Backlog;
+use crate::lite::backlog::{Backlog, has_parents, kept_from};
 use crate::tables::error::{CopyError, TooManyPages, Unavailable};
 use crate::tables::peer::{PAGES_MAX, TIMEOUT};
 use crate::tables::polling::{Page, Query};
@@ -31,6 +33,9 @@ const VISITED_MAX: usize = 16_384;
 const ENTRIES_MAX: usize = 4096;
 /// A step begins no further request after this time.
 const STEP_MAX: Duration = Duration::from_secs(1);
+/// A slave lists the lite topics again after this pause, or after this multiple of the time that it took.
+const INTERVAL: Duration = Duration::from_secs(10);
+const REST_FACTOR: u32 = 10;
 
 /// A slave's progress.
 #[derive(Default)]
@@ -42,6 +47,8 @@ pub(crate) struct BacklogCopy {
     due: VecDeque<(String, i64)>,
     /// Whether the source has listed a lite topic.
     has_backlog: bool,
+    /// How long the requests have taken.
+    took: Duration,
     /// The log offset of the last record when the previous step began. A master identifies its log by this record,
     /// because its slave may not have the newest record yet.
     last_record: Option<i64>,
@@ -52,7 +59,8 @@ enum Stage {
     /// The lite topics are being listed, and this part of the source's table is next.
     Listing(usize),
     Copying,
-    Done,
+    /// The copy ended at this time.
+    Done(Instant),
 }
 
 /// A slave's request.
@@ -90,6 +98,7 @@ pub(crate) enum Answer {
 #[derive(Clone, Copy)]
 struct Pair<'a> {
     core: &'a Core,
+    tier: Option<&'a Tier>,
     client: &'a Client,
     source: &'a str,
     /// The log offset of a record that the source must have.
@@ -108,6 +117,7 @@ impl BacklogCopy {
     pub(crate) async fn step(
         &mut self,
         core: &Core,
+        tier: Option<&Tier>,
         client: &Client,
         source: &str,
     ) -> Result<Option<AwaitedTopics>, CopyError> {
@@ -115,19 +125,21 @@ impl BacklogCopy {
         // The awaited topics are read before the copy. The store ignores them if the log skips again meanwhile.
         let mut awaited = store.awaited_topics();
         let basis = Some((source.to_owned(), awaited.clone()));
-        if self.basis != basis {
+        if self.basis != basis || self.is_outdated(core) {
             *self = BacklogCopy { basis, ..BacklogCopy::default() };
         }
 
         if store.log_min_offset() > 0 {
-            let pair = Pair { core, client, source, record: self.choose_record(core) };
+            let pair = Pair { core, tier, client, source, record: self.choose_record(core) };
             let began = Instant::now();
-            while self.stage != Stage::Done {
+            while !matches!(self.stage, Stage::Done(_)) {
                 if began.elapsed() >= STEP_MAX {
                     return Ok(None);
                 }
+
+                let asked = Instant::now();
                 match self.advance(pair).await {
-                    Ok(()) => {}
+                    Ok(()) => self.took += asked.elapsed(),
                     // Most groups have no such backlog, and an unreachable master is reported elsewhere.
                     Err(_) if !self.has_backlog && core.is_slave() => return Ok(None),
                     Err(error) => return Err(error),
@@ -135,8 +147,20 @@ impl BacklogCopy {
             }
         }
 
+        // The first copied entry has made the store wait, so the next step begins again.
+        if store.awaited_topics() != awaited {
+            return Ok(None);
+        }
+
         awaited.lacks_lite_backlog = false;
         Ok(Some(awaited))
+    }
+
+    /// Whether a finished copy is due to be repeated.
+    fn is_outdated(&self, core: &Core) -> bool {
+        let Stage::Done(ended) = self.stage else { return false };
+        let has_rested = ended.elapsed() >= INTERVAL.max(self.took * REST_FACTOR);
+        has_rested && !core.store.lacks_lite_backlog() && has_parents(core)
     }
 
     /// Returns the log offset of the record that identifies this broker's log during the next step.
@@ -164,11 +188,11 @@ impl BacklogCopy {
             return copied;
         }
 
-        if self.has_backlog {
+        if self.has_backlog && pair.core.store.lacks_lite_backlog() {
             // Offsets in unknown lite topics were dropped, and the journal may no longer have them.
             LiteSync::default().copy_pages(pair.core, pair.client, pair.source).await?;
         }
-        self.stage = Stage::Done;
+        self.stage = Stage::Done(Instant::now());
         self.due = VecDeque::new();
         Ok(())
     }
@@ -179,7 +203,7 @@ impl BacklogCopy {
         let answer = pair.ask(store.log_min_offset(), Subject::Names(part)).await?;
         let Some(Answer::Names { rows, next }) = answer else {
             // RocketMQ and earlier releases keep no such entries.
-            self.stage = Stage::Done;
+            self.stage = Stage::Done(Instant::now());
             return Ok(());
         };
 
@@ -228,6 +252,10 @@ impl Pair<'_> {
                 return Ok(());
             }
 
+            // Retention would drop these again. If their messages are needed, the parent's backlog is copied first.
+            let kept_from = kept_from(self.core, self.tier, parent);
+            entries.retain(|(_, entry)| entry.log_offset >= kept_from);
+
             let copied = store.copy_lite_beginning(name, (generation, last_stored_ms), log_start, &entries);
             copied.map_err(CopyError::Store)?;
             if store.log_min_offset() != log_start {
@@ -269,30 +297,30 @@ impl Question {
         }
 
         match &self.subject {
-            Subject::Names(part) => Ok(self.names(core, *part)),
+            Subject::Names(part) => self.names(core, *part).map_err(Unavailable::Store),
             Subject::Entries(name, from) => self.entries(&core.store, name, *from).map_err(Unavailable::Store),
         }
     }
 
-    fn names(&self, core: &Core, mut part: usize) -> Answer {
+    fn names(&self, core: &Core, mut part: usize) -> io::Result<Answer> {
         let backlog = Backlog::new(core);
         let mut rows = Vec::new();
         let mut visited = 0;
 
         while visited < VISITED_MAX {
-            let Some(queues) = core.store.lite_topics_part(part) else { return Answer::Names { rows, next: None } };
+            let Some(queues) = core.store.lite_topics_part(part) else { return Ok(Answer::Names { rows, next: None }) };
             part += 1;
             visited += queues.len();
 
             for queue in queues {
                 if queue.lite_first_log_offset().is_some_and(|first| first < self.log_start)
-                    && backlog.is_wanted(&queue)
+                    && let Some(from) = backlog.replicated_from(&queue)?
                 {
-                    rows.push((queue.topic.to_string(), backlog.wanted_from(&queue)));
+                    rows.push((queue.topic.to_string(), from));
                 }
             }
         }
-        Answer::Names { rows, next: Some(part) }
+        Ok(Answer::Names { rows, next: Some(part) })
     }
 
     fn entries(&self, store: &Store, name: &str, from: i64) -> io::Result<Answer> {

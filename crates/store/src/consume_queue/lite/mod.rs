@@ -203,6 +203,12 @@ impl Queue {
         Ok(self.min_offset.fetch_max(min_offset, Ordering::AcqRel) < min_offset)
     }
 
+    /// Whether a lite topic's entries from a log offset on continue earlier ones that end at the offset `next`.
+    pub(crate) fn continues_links(&self, links: &LinkFiles, log_offset: i64, next: i64) -> io::Result<bool> {
+        let own = self.head();
+        Ok(own.first_link_from(links, log_offset)?.map_or(own.max_offset <= next, |link| link.offset == next))
+    }
+
     /// Replaces a lite topic's entries before a log offset with those of `beginning`, if the later ones continue it.
     /// No append may be in flight, and no entry may be trimmed meanwhile.
     pub(crate) fn replace_links_before(
@@ -211,20 +217,31 @@ impl Queue {
         log_offset: i64,
         mut beginning: Head,
     ) -> io::Result<bool> {
-        let (own, mut next) = (self.head(), beginning.max_offset);
-        if !own.first_link_from(links, log_offset)?.map_or(own.max_offset <= next, |link| link.offset == next) {
+        if !self.continues_links(links, log_offset, beginning.max_offset)? {
             return Ok(false);
         }
-        let mut buffer = [0; SPAN as usize * ENTRY_BYTES];
-        while next < own.max_offset {
-            let count = self.read_links(links, next, &mut buffer, ReadMode::Disk)?;
-            for (entry, offset) in QueueEntry::decode_all(&buffer[..count * ENTRY_BYTES]).zip(next..) {
-                beginning.push(links, offset, entry)?;
-            }
-            (next, beginning.last_stored_ms) = (next + count.max(1) as i64, own.last_stored_ms);
+
+        if beginning.max_offset < self.max_offset() {
+            beginning.last_stored_ms = self.lite_last_stored_ms();
         }
+        self.copy_links_to(links, &mut beginning)?;
         self.set_head(beginning);
         Ok(true)
+    }
+
+    /// Adds a lite topic's entries from the end of `copy` on to that, as new links.
+    pub(crate) fn copy_links_to(&self, links: &LinkFiles, copy: &mut Head) -> io::Result<()> {
+        let end = self.tail.lock().written;
+        let mut next = copy.max_offset;
+        let mut buffer = [0; SPAN as usize * ENTRY_BYTES];
+        while next < end {
+            let count = self.read_links(links, next, &mut buffer, ReadMode::Disk)?;
+            for (entry, offset) in QueueEntry::decode_all(&buffer[..count * ENTRY_BYTES]).zip(next..) {
+                copy.push(links, offset, entry)?;
+            }
+            next += count.max(1) as i64;
+        }
+        Ok(())
     }
 
     /// Drops a lite topic's entries from a log offset on, and returns whether there were any. `stored_ms` finds the
