@@ -4,8 +4,8 @@
 //! The thread `broker-backlog` runs in every role, because a slave may be promoted. It collects the groups' [`claims`],
 //! and reduces them to the [`floors`] of the queues. With those it decides about the files that [`retention`] wants to
 //! delete, and measures the [`usage`], in which [`waiting`] messages count too. It [rejects](rejection) the topics that
-//! hold too much, counts what has [`expired`], and releases the [`unwanted`] messages that a filter has passed.
-//! With tiered storage, the [`bucket`] keeps the backlogs instead.
+//! hold too much, counts what has [`expired`], and releases the [`unwanted`] messages that a filter has passed,
+//! and the consumed ones of [`lite`] topics. With tiered storage, the [`bucket`] keeps the backlogs instead.
 //!
 //! Layer: above `pending`. Its results are in [`Core::backlogs`](crate::core::Core).
 
@@ -13,6 +13,7 @@ mod bucket;
 mod claims;
 pub(crate) mod expired;
 mod floors;
+mod lite;
 mod rejection;
 pub(crate) mod report;
 mod retention;
@@ -59,6 +60,8 @@ struct Keeper<'a> {
     growth: Growth,
     /// The claims of the last survey.
     surveyed: Option<Claims>,
+    /// Where the commit log began then.
+    surveyed_log_min: i64,
     /// A file that was released, and the claims at that moment.
     released: Option<(DueFile, Claims)>,
     last_survey: Option<Instant>,
@@ -78,6 +81,7 @@ pub(crate) fn run(pops: &Pops, tier: Option<&Tier>, alarm: &Arc<Alarm>) {
         surveyor: Surveyor::default(),
         growth: Growth::default(),
         surveyed: None,
+        surveyed_log_min: 0,
         released: None,
         last_survey: None,
         rest: Duration::ZERO,
@@ -106,9 +110,17 @@ impl Keeper<'_> {
         // A file is due only after the one before it is gone, which must be counted before the next release.
         let due_file = self.pops.core.store.due_file();
         let counted = self.count_deleted();
+        let freed = if self.has_deleted_lite_messages() { self.survey() } else { Ok(()) };
         let decided = due_file.map_or(Ok(()), |file| self.decide(file));
         let surveyed = if self.is_survey_due() { self.survey() } else { Ok(()) };
-        counted.and(decided).and(surveyed)
+        counted.and(freed).and(decided).and(surveyed)
+    }
+
+    /// Whether a deleted file may have left consumed lite messages behind. A survey frees them before the next file adds
+    /// its own.
+    fn has_deleted_lite_messages(&self) -> bool {
+        let store = &self.pops.core.store;
+        store.log_min_offset() != self.surveyed_log_min && store.lite_topic_count(None) > 0
     }
 
     /// Counts the unconsumed messages of a released file, once it is gone.
@@ -206,8 +218,11 @@ impl Keeper<'_> {
         let is_current = was_current && has_current_progress(&self.pops.deferred);
 
         let mut trimmed = Ok(());
-        if let Some(floors) = Floors::for_deletion(self.pops, &claims, is_current, core.store.log_min_offset())? {
+        self.surveyed_log_min = core.store.log_min_offset();
+        if let Some(floors) = Floors::for_deletion(self.pops, &claims, is_current, self.surveyed_log_min)? {
+            // In this order, because the messages that a trim deletes are counted by their entries.
             trimmed = retention::trim(core, &floors, seeks);
+            trimmed = trimmed.and(lite::release(core, self.tier, seeks, &|| self.alarm.is_stopped()));
         }
 
         if is_current {

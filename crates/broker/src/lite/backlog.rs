@@ -6,7 +6,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use raptormq_protocol::attributes;
-use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Queue;
 use raptormq_tier::Tier;
 
@@ -129,24 +128,20 @@ impl<'a> Backlog<'a> {
         Ok(claims.into_values().collect())
     }
 
-    /// The log offset of the oldest message that a group may still want, or `log_min` if that is earlier. `kept_from`
-    /// returns the log offset before which a parent topic has no messages left. Visits all lite topics, and waits for
-    /// the disk.
-    pub(crate) fn first_log_offset(&self, log_min: i64, kept_from: impl Fn(&str) -> i64) -> io::Result<i64> {
+    /// A log offset before which all groups of the parent have consumed a lite topic. May wait for the disk.
+    pub(crate) fn consumed_before(&self, queue: &Arc<Queue>) -> io::Result<i64> {
         let store = &self.core.store;
-        let parents = store.lite_parents();
-        let floors: BTreeMap<_, _> =
-            parents.iter().map(|(parent, _)| (parent.as_str(), kept_from(parent))).collect_tree();
-        let mut first = log_min;
-        for queue in self.lite_topics().filter(|queue| queue.lite_generation() < log_min) {
-            let floor = queue.lite_topic().and_then(|(parent, _)| floors.get(parent)).copied().unwrap_or(0);
-            let wanted = self.first_wanted(&queue)?;
-            let offsets = store.offsets_in_log(&queue, wanted, floor..first)?;
-            if !offsets.is_empty() {
-                first = store.local_log_offset_of(&queue, offsets.start)?.unwrap_or(floor).min(first);
-            }
+        let wanted = self.first_wanted(queue)?;
+        if wanted <= queue.min_offset() {
+            return Ok(0);
         }
-        Ok(first)
+
+        // Read first, because a message may arrive at any moment.
+        let last = queue.lite_last_log_offset();
+        if wanted >= queue.max_offset() {
+            return Ok(last.map_or(0, |last| last + 1));
+        }
+        Ok(store.local_log_offset_of(queue, wanted)?.unwrap_or(0))
     }
 
     /// The first offset that a group of the parent has not consumed. Without groups, nothing is consumed.

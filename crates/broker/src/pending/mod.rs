@@ -15,14 +15,12 @@ use std::time::{Duration, Instant};
 
 use raptormq_config::backoff::Backoff;
 use raptormq_store::Inquiry;
-use raptormq_tier::Tier;
 
 use self::census::{Census, IdleWheel};
 use crate::base::last_warning::LastWarning;
 use crate::core::Core;
 use crate::deferred::Deferred;
 use crate::deferred::alarm::Alarm;
-use crate::lite::backlog::{Backlog, kept_from};
 use crate::pop::Pops;
 use crate::pop::worker::safe_end;
 
@@ -30,13 +28,11 @@ use crate::pop::worker::safe_end;
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(5), max: Duration::from_secs(1) };
 /// Repeated work rests for this multiple of the time that it took.
 const REST_FACTOR: u32 = 4;
-/// How often lite topics are searched for their oldest backlog while the start of the log stays the same.
-const LITE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long an empty census waits for the quorum before it is taken again.
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The thread's body. Runs until the alarm is stopped.
-pub(crate) fn run(pops: &Pops, tier: Option<&Tier>, alarm: &Arc<Alarm>) {
+pub(crate) fn run(pops: &Pops, alarm: &Arc<Alarm>) {
     let deferred = &*pops.deferred;
     let store = &deferred.core.store;
     let woken = Arc::clone(alarm);
@@ -44,7 +40,6 @@ pub(crate) fn run(pops: &Pops, tier: Option<&Tier>, alarm: &Arc<Alarm>) {
     let mut last = None;
     let mut pause = BACKOFF.min;
     let mut warning = LastWarning::default();
-    let mut lite_entries = LiteEntries { log_min: 0, at: Instant::now(), rest: Duration::ZERO };
     let mut idle_wheel = IdleWheel::default();
     while alarm.begin() {
         store.set_pending_counts(census::estimate(deferred));
@@ -52,8 +47,7 @@ pub(crate) fn run(pops: &Pops, tier: Option<&Tier>, alarm: &Arc<Alarm>) {
         let answered = inquiry.map_or(Ok(()), |inquiry| answer(pops, &mut idle_wheel, inquiry));
         pause = if std::mem::replace(&mut last, inquiry) == inquiry { BACKOFF.after(pause) } else { BACKOFF.min };
         let rest = pause.max(began.elapsed() * REST_FACTOR);
-        let released = lite_entries.release(&deferred.core, tier);
-        let error = answered.and(released).err().filter(|error| error.kind() != io::ErrorKind::WouldBlock);
+        let error = answered.err().filter(|error| error.kind() != io::ErrorKind::WouldBlock);
         if let Some(error) = error {
             if warning.is_new(&error) {
                 let error = error.to_string();
@@ -106,25 +100,4 @@ fn is_lasting(core: &Core) -> io::Result<bool> {
         std::thread::sleep(BACKOFF.min);
     }
     Ok(safe_end(core) >= log_end)
-}
-
-/// The last search for the oldest lite message that is still wanted.
-struct LiteEntries {
-    log_min: i64,
-    at: Instant,
-    rest: Duration,
-}
-
-impl LiteEntries {
-    /// Lets the store drop the entries of lite messages that have left the log, and are consumed or gone.
-    fn release(&mut self, core: &Core, tier: Option<&Tier>) -> io::Result<()> {
-        let log_min = core.store.log_min_offset();
-        if self.at.elapsed() < if log_min == self.log_min { self.rest.max(LITE_INTERVAL) } else { self.rest } {
-            return Ok(());
-        }
-        let began = Instant::now();
-        let first = Backlog::new(core).first_log_offset(log_min, |parent| kept_from(core, tier, parent));
-        *self = LiteEntries { log_min, at: Instant::now(), rest: began.elapsed() * REST_FACTOR };
-        first.map(|log_offset| core.store.keep_lite_entries_from(log_offset))
-    }
 }

@@ -164,7 +164,7 @@ fn launch(
     };
     let caretakers = [
         spawn_caretaker("broker-pending", &broker, |broker, alarm| {
-            crate::pending::run(&broker.pops, broker.tiering.tier(), alarm);
+            crate::pending::run(&broker.pops, alarm);
         })?,
         spawn_caretaker("broker-backlog", &broker, |broker, alarm| {
             crate::backlog::run(&broker.pops, broker.tiering.tier(), alarm);

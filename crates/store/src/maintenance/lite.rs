@@ -38,14 +38,13 @@ pub(crate) struct LiteUpkeep {
     /// [`Commit::replay_from`] of the last commit.
     replay_from: i64,
     /// Whether to commit at the next step, even if no lite topic has changed.
-    is_due: bool,
+    pub(super) is_due: bool,
     pause: Pause,
     /// The start of the log to which the lite topics are being trimmed, and the number of parts that remain.
     log_min: i64,
     untrimmed_parts: usize,
-    /// The lowest log offset among the entries that were [copied](Store::copy_lite_beginning) since the last
-    /// [`Store::keep_lite_entries_from`]. The search before the next such call may have missed them.
-    pub(super) copied_from: Option<i64>,
+    /// How often links were dropped by a truncation, or replaced by those of another replica.
+    pub(super) rewrite_count: u64,
     /// Whether [`BACKLOG_FILE`] exists; `None` if that is unknown.
     has_backlog_file: Option<bool>,
 }
@@ -101,14 +100,14 @@ impl Store {
         }
         shared.await_lite_copy()?;
 
+        // What retention has concluded without these entries no longer holds.
+        let _seek = self.begin_seek();
         let _maintenance = shared.maintenance.lock();
         if shared.is_closed.load(Ordering::Acquire) || shared.log.min_offset() != log_start {
             return Ok(());
         }
-        let mut upkeep = shared.lite.lock();
-        shared.clean.pending.keep_lite_from_at_most(first_log_offset);
-        upkeep.log_min = upkeep.log_min.min(first_log_offset);
-        upkeep.copied_from = Some(upkeep.copied_from.unwrap_or(i64::MAX).min(first_log_offset));
+        shared.lite.lock().rewrite_count += 1;
+
         let (max_offset, last, chain) = (min_offset, QueueEntry::BLANK, Chain::EMPTY);
         let mut head = Head { min_offset, max_offset, generation, first_log_offset, last_stored_ms, last, chain };
         entries.iter().try_for_each(|(offset, entry)| head.push(links, *offset, *entry))?;
@@ -289,14 +288,18 @@ impl Shared {
     }
 
     /// Trims some lite topics to the start of the log, and after the last ones lets their links expire. Returns whether
-    /// more remain.
+    /// more remain. In a store that keeps pending messages, that is [left to the broker](super::lite_backlog).
     pub(crate) fn trim_lite_topics(&self) -> bool {
+        if self.clean.pending.keeps() {
+            return false;
+        }
+
         let mut upkeep = self.lite.lock();
         if upkeep.untrimmed_parts == 0 {
-            if upkeep.log_min == self.lite_start() {
+            if upkeep.log_min == self.log.min_offset() {
                 return false;
             }
-            (upkeep.log_min, upkeep.untrimmed_parts) = (self.lite_start(), PARTS);
+            (upkeep.log_min, upkeep.untrimmed_parts) = (self.log.min_offset(), PARTS);
         }
         let mut visited = 0;
         while upkeep.untrimmed_parts > 0 && visited < TRIMMED_PER_STEP {
@@ -306,24 +309,22 @@ impl Shared {
             queues.iter().for_each(|queue| self.trim_lite_topic(queue, upkeep.log_min));
         }
         if upkeep.untrimmed_parts == 0 {
-            match self.files.links.expire(upkeep.log_min) {
-                Ok(has_expired) => upkeep.is_due |= has_expired,
+            match self.files.links.positions_before(upkeep.log_min) {
+                Ok(old) => {
+                    self.files.links.expire_before(old.end);
+                    upkeep.is_due |= !old.is_empty();
+                }
                 Err(error) => tracing::warn!(%error, "cannot delete the expired links of lite topics"),
             }
         }
-        upkeep.untrimmed_parts > 0 || upkeep.log_min != self.lite_start()
-    }
-
-    /// The log offset from which lite topics keep their entries.
-    fn lite_start(&self) -> i64 {
-        self.log.min_offset().min(self.clean.pending.lite_from())
+        upkeep.untrimmed_parts > 0 || upkeep.log_min != self.log.min_offset()
     }
 
     pub(crate) fn trim_all_lite_topics(&self) {
         while self.trim_lite_topics() {}
     }
 
-    fn trim_lite_topic(&self, queue: &Arc<Queue>, log_min: i64) {
+    pub(super) fn trim_lite_topic(&self, queue: &Arc<Queue>, log_min: i64) {
         match queue.trim_links(&self.files.links, log_min) {
             Ok(false) => {}
             Ok(true) => {
@@ -339,6 +340,7 @@ impl Shared {
 
     /// Durably drops the entries from `end` on, before the log is truncated there.
     pub(crate) fn truncate_lite_topics(&self, end: LogEnd) -> io::Result<()> {
+        self.lite.lock().rewrite_count += 1;
         for queue in self.queues.lite.iter() {
             // Locked throughout, so that the lite topic is not deleted meanwhile.
             let changes = &mut self.dispatch.lock().lite;

@@ -8,5 +8,6 @@ pub(crate) mod background;
 pub(crate) mod checkpoint;
 mod continuation;
 pub(crate) mod lite;
+mod lite_backlog;
 pub(crate) mod retention;
 pub(crate) mod snapshot;

@@ -1,5 +1,5 @@
 //! Reading the messages of a lite topic that have left the local log. Its entries are
-//! [kept](Store::keep_lite_entries_from), and the parent topic's side logs or the archive have the records.
+//! [kept](Store::trim_lite_entries), and the parent topic's side logs or the archive have the records.
 
 use std::io;
 

@@ -1,5 +1,6 @@
 //! Listing and counting lite topics. [`Store::queue`] finds one by its LMQ's name; the lists of all queues omit them.
 
+use std::io;
 use std::sync::Arc;
 
 use crate::consume_queue::Queue;
@@ -23,6 +24,12 @@ impl Store {
     /// same part.
     pub fn lite_topics_part(&self, part: usize) -> Option<Vec<Arc<Queue>>> {
         self.shared.queues.lite.part(part)
+    }
+
+    /// The offset of a lite topic's first message in the commit log, or else its end. Reads the disk only if the lite topic
+    /// has messages both before and in the log.
+    pub fn lite_offset_in_log(&self, queue: &Queue) -> io::Result<i64> {
+        queue.first_offset_from(&self.shared.files.links, self.log_min_offset())
     }
 
     /// The number of lite topics of a parent, or of all parents.

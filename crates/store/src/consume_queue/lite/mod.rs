@@ -107,6 +107,11 @@ impl Queue {
         self.is_lite && self.first_log_offset.load(Ordering::Acquire) >= log_offset
     }
 
+    /// Whether this is a lite topic that may have an entry before a log offset.
+    pub(crate) fn has_entries_before(&self, log_offset: i64) -> bool {
+        self.lite_first_log_offset().is_some_and(|first| first < log_offset)
+    }
+
     pub(crate) fn head(&self) -> Head {
         let tail = self.tail.lock();
         Head {
@@ -130,6 +135,11 @@ impl Queue {
         self.min_offset.store(head.min_offset, Ordering::Release);
         self.max_offset.store(head.max_offset, Ordering::Release);
         self.next_offset.store(head.max_offset, Ordering::Release);
+    }
+
+    /// Replaces the links with a copy of them. Called under the dispatch lock.
+    pub(crate) fn set_chain(&self, chain: Chain) {
+        self.tail.lock().chain = chain;
     }
 
     /// Adds an entry to a lite topic, at its end or after a gap. Returns whether it is time to write the links out.
@@ -161,6 +171,17 @@ impl Queue {
         into: &mut [u8],
         mode: ReadMode,
     ) -> io::Result<usize> {
+        loop {
+            let first = links.first();
+            let count = self.read_chain(links, from, into, mode)?;
+            // Otherwise the links may have moved during the read, and their old places would pass for blanks.
+            if links.first() == first {
+                return Ok(count);
+            }
+        }
+    }
+
+    fn read_chain(&self, links: &LinkFiles, from: i64, into: &mut [u8], mode: ReadMode) -> io::Result<usize> {
         let (end, last, position) = {
             let tail = self.tail.lock();
             (tail.written, tail.last, tail.chain.last)
@@ -184,6 +205,15 @@ impl Queue {
             next = if link.offset > from { reader.previous(&link)? } else { None };
         }
         Ok(slots.len())
+    }
+
+    /// The offset of a lite topic's first entry at or after a log offset, or else its end.
+    pub(crate) fn first_offset_from(&self, links: &LinkFiles, log_offset: i64) -> io::Result<i64> {
+        let head = self.head();
+        if head.first_log_offset >= log_offset {
+            return Ok(head.min_offset);
+        }
+        Ok(head.first_link_from(links, log_offset)?.map_or(head.max_offset, |link| link.offset))
     }
 
     /// Moves a lite topic's minimum offset to its first entry at or after `log_min`. Returns whether it moved.

@@ -87,8 +87,6 @@ pub(crate) struct PendingGuard {
     deliveries_until: AtomicI64,
     /// The messages of unacknowledged pops begin at this log offset.
     referenced_from: AtomicI64,
-    /// See [`Store::keep_lite_entries_from`].
-    lite_from: AtomicI64,
     /// The timer messages that wait; 0 in a store that does not keep them.
     timer_count: AtomicU64,
     /// The expected copies of half and delayed messages.
@@ -178,7 +176,6 @@ impl Default for PendingGuard {
             discarded_bytes: 0.into(),
             deliveries_until: 0.into(),
             referenced_from: i64::MAX.into(),
-            lite_from: i64::MAX.into(),
             timer_count: 0.into(),
             copy_count: 0.into(),
         }
@@ -279,23 +276,13 @@ impl PendingGuard {
     pub(super) fn is_referenced(&self, log_offset: i64) -> bool {
         self.referenced_from.load(Ordering::Acquire) < log_offset
     }
-
-    pub(crate) fn keep_lite_from_at_most(&self, log_offset: i64) {
-        self.lite_from.fetch_min(log_offset, Ordering::AcqRel);
-    }
-
-    pub(crate) fn lite_from(&self) -> i64 {
-        self.lite_from.load(Ordering::Acquire)
-    }
 }
 
 impl Preflight<'_> {
     /// Makes retention delete a file only when the [answer](Store::answer_inquiry) is that nothing in it is pending,
-    /// and keep the entries of lite topics until [`Store::keep_lite_entries_from`] releases them.
+    /// and keep the entries of lite topics until [`Store::trim_lite_entries`] releases them.
     pub fn keep_pending(&self) {
-        let guard = &self.shared.clean.pending;
-        guard.keeps.store(true, Ordering::Relaxed);
-        guard.lite_from.store(0, Ordering::Release);
+        self.shared.clean.pending.keeps.store(true, Ordering::Relaxed);
     }
 }
 
@@ -419,17 +406,6 @@ impl Store {
     /// their growth is worth another lap.
     pub fn set_discarded_bytes(&self, bytes: u64) {
         self.shared.clean.pending.discarded_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    /// Keeps the entries of lite topics from this log offset on, even after their messages have left the local log.
-    /// Those are then read from side logs or the archive.
-    pub fn keep_lite_entries_from(&self, log_offset: i64) {
-        let mut upkeep = self.shared.lite.lock();
-        let log_offset = log_offset.min(upkeep.copied_from.take().unwrap_or(i64::MAX));
-        self.shared.note_lite_backlog(&mut upkeep, log_offset < self.log_min_offset());
-        if self.shared.clean.pending.lite_from.swap(log_offset, Ordering::AcqRel) != log_offset {
-            self.shared.signals.maintainer.wake();
-        }
     }
 
     /// The statistics of pending messages.

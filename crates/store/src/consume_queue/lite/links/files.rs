@@ -4,6 +4,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -53,8 +54,10 @@ struct Writer {
     has_new_file: bool,
     /// The files before this position have been removed.
     removed: i64,
-    /// The highest log offset in the first file, once it has been read.
-    first_file_log_offset: Option<i64>,
+    /// The messages of the links before this position have left the log.
+    old_end: i64,
+    /// The highest log offset in the next file, once it has been read.
+    next_log_offset: Option<i64>,
 }
 
 #[derive(Default)]
@@ -229,21 +232,33 @@ impl LinkFiles {
         Ok(())
     }
 
-    /// Lets the leading full files expire whose messages are all before `log_min`. Returns whether there were any.
-    pub(crate) fn expire(&self, log_min: i64) -> io::Result<bool> {
-        let (before, per_file) = (self.first.load(Ordering::Acquire), self.per_file());
-        let mut first = before;
-        while first + per_file <= self.unwritten.lock().from {
-            let known = self.writer.lock().first_file_log_offset.take();
-            let log_offset = known.map_or_else(|| self.highest_log_offset(first), Ok)?;
+    /// The position of the first link that has not expired.
+    pub(crate) fn first(&self) -> i64 {
+        self.first.load(Ordering::Acquire)
+    }
+
+    /// The positions of the leading full files whose messages are all before `log_min`.
+    pub(crate) fn positions_before(&self, log_min: i64) -> io::Result<Range<i64>> {
+        let first = self.first();
+        let per_file = self.per_file();
+        let mut end = self.writer.lock().old_end.max(first);
+        while end + per_file <= self.unwritten.lock().from {
+            let known = self.writer.lock().next_log_offset.take();
+            let log_offset = known.map_or_else(|| self.highest_log_offset(end), Ok)?;
             if log_offset >= log_min {
-                self.writer.lock().first_file_log_offset = Some(log_offset);
+                self.writer.lock().next_log_offset = Some(log_offset);
                 break;
             }
-            first += per_file;
-            self.first.store(first, Ordering::Release);
+
+            end += per_file;
+            self.writer.lock().old_end = end;
         }
-        Ok(first > before)
+        Ok(first..end)
+    }
+
+    /// Lets the links before the end of [`LinkFiles::positions_before`] expire. No lite topic may need them.
+    pub(crate) fn expire_before(&self, position: i64) {
+        self.first.fetch_max(position, Ordering::AcqRel);
     }
 
     /// Reads a whole file, because links are not in log order after a truncation or a conversion.
