@@ -68,6 +68,7 @@ pub use compaction::backlog::{BacklogLog, BacklogSegment};
 pub use compaction::import::CompactedImport;
 pub use compaction::inspection::CompactedQueueEnd;
 pub use compaction::size::Extent;
+pub use compaction::thinning::BacklogFill;
 pub use compaction::{CompactionOptions, CompactionStatus, TOMBSTONE_PROPERTY};
 pub use consume_queue::ext::Extension;
 pub use consume_queue::lmq::may_have_lmqs;

@@ -222,7 +222,7 @@ impl Keeper<'_> {
         if let Some(floors) = Floors::for_deletion(self.pops, &claims, is_current, self.surveyed_log_min)? {
             // In this order, because the messages that a trim deletes are counted by their entries.
             trimmed = retention::trim(core, &floors, seeks);
-            trimmed = trimmed.and(lite::release(core, self.tier, seeks, &|| self.alarm.is_stopped()));
+            trimmed = trimmed.and(lite::release(core, self.tier, &floors, seeks, &|| self.alarm.is_stopped()));
         }
 
         if is_current {

@@ -36,6 +36,7 @@ pub(super) enum Decision {
 struct Remainder {
     queue: Arc<Queue>,
     from: i64,
+    /// The size of those that stay.
     bytes: u64,
 }
 
@@ -102,7 +103,7 @@ pub(super) fn decide(
             given_up.push((queue, from.min(in_file.end)));
         }
         if store.has_uncopied_backlog(queue, from, file.end)? {
-            let bytes = store.bytes_in_log(queue, from..in_file.end)?;
+            let bytes = floors.bytes_in_log(store, floor, from..in_file.end)?;
             remainders.push(Remainder { queue: Arc::clone(queue), from, bytes });
         }
     }
@@ -150,7 +151,7 @@ fn is_worth_copying(core: &Core, floors: &Floors, remainders: &[Remainder]) -> i
     let mut needed_bytes = 0;
     for floor in floors.iter() {
         let offsets = store.offsets_in_log(&floor.queue, floor.offset, sealed.clone())?;
-        needed_bytes += store.bytes_in_log(&floor.queue, offsets)?;
+        needed_bytes += floors.bytes_in_log(store, floor, offsets)?;
     }
     Ok((sealed.end - sealed.start).unsigned_abs() >= needed_bytes + file_bytes)
 }
@@ -158,7 +159,7 @@ fn is_worth_copying(core: &Core, floors: &Floors, remainders: &[Remainder]) -> i
 /// Deletes the consumed and the expired segments of the side logs. One that fails does not stop the others.
 pub(super) fn trim(core: &Core, floors: &Floors, seeks: SeekCount) -> io::Result<()> {
     let store = &core.store;
-    if core.is_slave() && !core.backlogs.has_asked_master.load(Ordering::Acquire) {
+    if !knows_groups(core) {
         return Ok(());
     }
 
@@ -189,6 +190,11 @@ pub(super) fn trim(core: &Core, floors: &Floors, seeks: SeekCount) -> io::Result
         result = result.and(delete_oldest(core, seeks));
     }
     result.and(expired::count_trimmed_lite(core, &lite_starts))
+}
+
+/// A new slave may not know the groups until its master has responded.
+pub(super) fn knows_groups(core: &Core) -> bool {
+    !core.is_slave() || core.backlogs.has_asked_master.load(Ordering::Acquire)
 }
 
 fn has_consumed_segment(floors: &Floors, log: &BacklogLog) -> bool {

@@ -9,7 +9,7 @@ use raptormq_store::{Extent, Queue};
 use raptormq_tier::Tier;
 
 use super::claims::{Claims, first_readable};
-use super::floors::Floors;
+use super::floors::{Floors, count_in_log};
 use super::retention::{backlog_reserved_ms, reserved_ms_with_bucket};
 use super::waiting;
 use crate::core::Core;
@@ -36,8 +36,8 @@ pub(super) struct Surveyor {
     progress: HashMap<(String, Arc<str>), Progress>,
 }
 
-/// A topic, a queue id, the first offset, and the queue's first local offset and end.
-type ExtentKey = (String, i32, i64, i64, i64);
+/// A topic, a queue id, the first offset, the queue's first local offset and end, and the size of its side log.
+type ExtentKey = (String, i32, i64, i64, i64, u64);
 
 struct Sample {
     measured_ms: i64,
@@ -81,12 +81,25 @@ impl Surveyor {
             let kept = floor.offset.max(first_readable(core, queue)?);
             let extent = self.extent(core, &earlier, queue, kept)?;
 
+            let whole_from = (floor.whole_from > floor.offset).then_some(floor.whole_from);
+            let log_bytes = match whole_from {
+                Some(_) => floors.bytes_in_log(&core.store, floor, kept..queue.max_offset())?,
+                None => extent.log_bytes,
+            };
+
             let usage = usage_of(&mut survey.topics, &queue.topic);
-            usage.backlog_bytes += extent.log_bytes + extent.side_log_bytes;
+            usage.backlog_bytes += log_bytes + extent.side_log_bytes;
             usage.side_log_bytes += extent.side_log_bytes;
 
-            let archived_from = core.store.archived_after_side_log(queue);
-            let start = BacklogStart { wanted: floor.offset, kept, log_offset: extent.first_log_offset, archived_from };
+            let thinned_before = core.store.thinned_before(queue);
+            let start = BacklogStart {
+                wanted: floor.offset,
+                kept,
+                log_offset: extent.first_log_offset,
+                archived_from: core.store.archived_after_side_log(queue),
+                whole_from,
+                thinned_before: (thinned_before > kept).then_some(thinned_before),
+            };
             survey.starts.entry(queue.topic.to_string()).or_default().insert(queue.queue_id, start);
         }
 
@@ -110,7 +123,15 @@ impl Surveyor {
         queue: &Arc<Queue>,
         from: i64,
     ) -> io::Result<Extent> {
-        let key = (queue.topic.to_string(), queue.queue_id, from, queue.local_min_offset(), queue.max_offset());
+        let side_log_bytes = core.store.compaction_status(queue).bytes;
+        let key = (
+            queue.topic.to_string(),
+            queue.queue_id,
+            from,
+            queue.local_min_offset(),
+            queue.max_offset(),
+            side_log_bytes,
+        );
         let extent = match self.extents.get(&key).or_else(|| earlier.get(&key)) {
             Some(extent) => *extent,
             None => core.store.extent_from(queue, from)?,
@@ -144,14 +165,20 @@ impl Surveyor {
         }
 
         for claim in &claims.of_lite_topics {
-            // The parent is kept whole from the first of these messages on.
             let sums = all.entry((claim.parent.clone(), Arc::from(claim.group.as_str()))).or_default();
             sums.backlog.message_count += claim.message_count;
+
+            // The side logs are thinned. In the commit log, the messages are taken to have the parent's average size.
+            let mut log_bytes = 0;
+            let mut log_count = 0;
             for queue in core.store.queues_of(&claim.parent) {
                 let from = core.store.offset_before_log_offset(&queue, claim.first_log_offset)?;
                 let extent = self.extent(core, earlier, &queue, from)?;
-                sums.backlog.bytes += extent.log_bytes + extent.side_log_bytes;
+                sums.backlog.bytes += extent.side_log_bytes;
+                log_bytes += extent.log_bytes;
+                log_count += count_in_log(&queue, from);
             }
+            sums.backlog.bytes += (log_bytes as f64 * claim.share_of(log_count)) as u64;
             sums.oldest = Some((claim.first_log_offset, Arc::clone(&claim.first.0), claim.first.1));
         }
 

@@ -89,6 +89,12 @@ pub(crate) struct BacklogStart {
     /// If the queue's side log is older than the bucket, the offset from which replicas need no copy of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) archived_from: Option<i64>,
+    /// If only the unconsumed messages of lite topics are needed at first, the offset from which all are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) whole_from: Option<i64>,
+    /// If the side log has lost consumed messages of lite topics after `kept`, the offset from which it has all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) thinned_before: Option<i64>,
 }
 
 /// The master's backlogs that begin before a commit log offset.

@@ -44,11 +44,20 @@ pub(crate) struct LiteClaim {
     pub(crate) parent: String,
     pub(crate) group: String,
     pub(crate) message_count: u64,
+    /// How many of them are in the commit log.
+    pub(crate) in_log_count: u64,
     /// How many of them are in the range of the log that was asked for.
     pub(crate) counted: u64,
     /// The oldest: its log offset, and its lite topic with its offset there.
     pub(crate) first_log_offset: i64,
     pub(crate) first: (Arc<Queue>, i64),
+}
+
+impl LiteClaim {
+    /// The part that its messages in the commit log have of this many.
+    pub(crate) fn share_of(&self, count: u64) -> f64 {
+        (self.in_log_count as f64 / count.max(1) as f64).min(1.0)
+    }
 }
 
 impl<'a> Backlog<'a> {
@@ -105,6 +114,7 @@ impl<'a> Backlog<'a> {
 
         for queue in self.lite_topics().filter(|queue| self.is_wanted(queue) && !self.is_expired(queue)) {
             let Some((parent, _)) = queue.lite_topic() else { continue };
+            let first_in_log = store.lite_offset_in_log(&queue)?;
             for group in self.groups_of(&queue) {
                 let offset = lite_offsets.search(store, group, &queue)?.max(queue.min_offset());
                 let Some(log_offset) = store.local_log_offset_of(&queue, offset)? else { continue };
@@ -113,11 +123,13 @@ impl<'a> Backlog<'a> {
                     parent: parent.to_owned(),
                     group: group.clone(),
                     message_count: 0,
+                    in_log_count: 0,
                     counted: 0,
                     first_log_offset: log_offset,
                     first: (Arc::clone(&queue), offset),
                 });
                 claim.message_count += (queue.max_offset() - offset).max(0).unsigned_abs();
+                claim.in_log_count += (queue.max_offset() - offset.max(first_in_log)).max(0).unsigned_abs();
                 claim.counted += store.offsets_in_log(&queue, offset, counted_log.clone())?.count() as u64;
                 if log_offset < claim.first_log_offset {
                     claim.first_log_offset = log_offset;

@@ -128,11 +128,16 @@ impl Shared {
             return Ok(());
         }
 
+        self.lite.lock().copied_from = i64::MAX;
         self.save_awaited(AwaitedTopics { lacks_lite_backlog: true, ..awaited })
     }
 
     /// Runs `skip`, which makes the log of a replica begin at `log_offset`.
     pub(crate) fn skip_log_to<T>(&self, log_offset: i64, skip: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        // The lite topics lose their entries, which must not make their records look consumed.
+        let _seek = self.clean.backlog.begin_seek();
+        self.set_aside_thinned_from(log_offset)?;
+
         let skip = || {
             let skipped = skip()?;
             self.compaction.log_restart_count.fetch_add(1, Ordering::AcqRel);

@@ -3,7 +3,7 @@
 //! Such a log covers a range of offsets without a hole, up to the queue's first message in the commit log or the
 //! archive, or beyond. It grows at the end when [retention](crate::maintenance::retention::backlog) wants a file, and
 //! shrinks at the front as consumers advance. At a replica it also [grows at the front](super::import). Equal keys remove
-//! nothing.
+//! nothing. Only the parents of lite topics get holes, by [thinning](super::thinning).
 
 use std::io;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub struct BacklogLog {
 /// A segment of a [`BacklogLog`].
 #[derive(Clone, Copy, Debug)]
 pub struct BacklogSegment {
-    /// The queue offset after its last message.
+    /// The queue offset after the messages that it stands for.
     pub end: i64,
     /// Where its first message was in the commit log.
     pub log_offset: i64,
@@ -71,7 +71,7 @@ impl Store {
             let Some(queue) = self.queue(&topic, queue_id) else { continue };
 
             let oldest = manifest.segments.first().map(|segment| BacklogSegment {
-                end: segment.span.end,
+                end: manifest.end_of(0),
                 log_offset: segment.span.log_offsets.0,
                 bytes: segment.bytes,
             });
@@ -183,7 +183,7 @@ impl Store {
         }
 
         // Each change of a side log costs several syncs, which thousands of queues could not pay for every file.
-        let small_bytes = shared.backlog_segment_bytes() / SMALL_PARTS;
+        let small_bytes = shared.small_segment_bytes();
         if !shared.clean.is_full() {
             let ahead_end = log_end + FILES_AHEAD_MAX * self.log_file_bytes() as i64;
             match self.fill_segment(queue, &mut copy, ahead_end.min(self.log_last_file_start()), small_bytes) {
@@ -270,8 +270,8 @@ impl Store {
         let base = log.manifest();
         let Some(old_from) = base.backlog_from else { return Ok(()) };
 
-        let is_unneeded = |segment: &&SegmentInfo| segment.span.end <= from || segment.span.stored_ms < not_before_ms;
-        let count = base.segments.iter().take_while(is_unneeded).count();
+        let is_unneeded = |at: &usize| base.end_of(*at) <= from || base.segments[*at].span.stored_ms < not_before_ms;
+        let count = (0..base.segments.len()).take_while(is_unneeded).count();
         let is_all = count == base.segments.len();
         if count == 0 && !(is_all && from >= base.end.offset) {
             return Ok(());
@@ -283,7 +283,7 @@ impl Store {
         }
 
         let mut manifest = Manifest::clone(&base);
-        manifest.backlog_from = Some(old_from.max(base.segments[count - 1].span.end));
+        manifest.backlog_from = Some(old_from.max(base.end_of(count - 1)));
         manifest.segments.drain(..count);
         // Replicas copy no log that has a gap, so the mark must go with the last one.
         let first = manifest.segments[0].span.first;
@@ -308,6 +308,10 @@ impl Store {
 impl Shared {
     pub(super) fn backlog_segment_bytes(&self) -> usize {
         (self.options.segment_bytes / SEGMENT_PARTS).min(SEGMENT_BYTES_MAX) as usize
+    }
+
+    pub(super) fn small_segment_bytes(&self) -> usize {
+        self.backlog_segment_bytes() / SMALL_PARTS
     }
 
     fn reread_segment(&self, queue: &Queue, log: &CompactedLog, info: &SegmentInfo) -> io::Result<SegmentBuilder> {

@@ -30,6 +30,9 @@ pub struct CompactedImport {
     has_failed: bool,
     /// See [`Store::import_backlog`].
     archived_from: Option<i64>,
+    /// See [`CompactedImport::thin`].
+    whole_from: i64,
+    thinned_before: i64,
 }
 
 impl Store {
@@ -58,6 +61,8 @@ impl Store {
             next_offset: 0,
             has_failed: false,
             archived_from: None,
+            whole_from: 0,
+            thinned_before: 0,
         })
     }
 
@@ -82,6 +87,13 @@ impl Store {
 }
 
 impl CompactedImport {
+    /// Makes the import of a backlog omit the records before `whole_from` that no lite topic has an entry for.
+    /// `thinned_before` is the source's [`Store::thinned_before`].
+    pub fn thin(&mut self, whole_from: i64, thinned_before: i64) {
+        self.whole_from = whole_from;
+        self.thinned_before = thinned_before.max(whole_from);
+    }
+
     /// Adds whole records of the queue, in the order of their offsets. Those that do not follow the last one are skipped.
     /// A record's log offset must be the one that it has or had in this store's commit log, or -1.
     pub fn append(&mut self, mut records: &[u8]) -> io::Result<()> {
@@ -97,7 +109,10 @@ impl CompactedImport {
             if keyed.offsets.is_empty() {
                 return Err(self.invalid(format!("offset {offset} is too large")));
             }
-            if keyed.offsets.start >= self.next_offset {
+
+            let is_first = self.next_offset == 0;
+            let is_needed = is_first || keyed.offsets.end > self.whole_from || self.shared.has_lite_entry(&view);
+            if is_needed && keyed.offsets.start >= self.next_offset {
                 self.builder.push(&view, &keyed, &records[..view.size]);
                 self.next_offset = keyed.offsets.end;
             }
@@ -149,13 +164,18 @@ impl CompactedImport {
         let from = added.first().map_or(offsets.start, |first| first.info.span.first.min(offsets.start));
         let mut segments = Vec::from_iter(added.iter().map(|segment| segment.info));
         let mut end = End { offset: offsets.end, log_end: shared.log.min_offset(), last_log_offset: -1 };
+        let mut thinned_before =
+            if self.thinned_before > offsets.start { self.thinned_before.min(offsets.end) } else { 0 };
         let first_elsewhere = queue.local_min_offset().min(self.archived_from.unwrap_or(i64::MAX));
         if base.backlog_from == Some(offsets.end) && !base.has_gap && base.end.offset >= first_elsewhere {
             segments.extend(&base.segments);
             end = base.end;
+            if base.thinned_before > offsets.end {
+                thinned_before = base.thinned_before;
+            }
         }
 
-        let manifest = Manifest { end, backlog_from: Some(from), segments, ..Manifest::default() };
+        let manifest = Manifest { end, backlog_from: Some(from), thinned_before, segments, ..Manifest::default() };
         self.log.commit(shared, queue, self.restarts, Change { base: Some(&base), manifest, added }).map(drop)
     }
 

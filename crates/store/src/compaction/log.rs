@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -30,6 +30,8 @@ pub(crate) struct CompactedLog {
     is_deleted: AtomicBool,
     pub(super) removed_records: AtomicU64,
     pub(super) written_bytes: AtomicU64,
+    /// The offset at which [thinning](super::thinning) continues to read old segments.
+    pub(super) swept_to: AtomicI64,
 }
 
 /// A segment file that no manifest lists yet. It is removed when this is dropped, unless it was committed.
@@ -65,6 +67,7 @@ impl CompactedLog {
             is_deleted: AtomicBool::new(false),
             removed_records: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
+            swept_to: AtomicI64::new(0),
         }
     }
 
@@ -307,6 +310,7 @@ fn publish(manifest: &Manifest, queue: &Queue, restarts: u32) {
                 end: manifest.end.offset,
                 has_gap: manifest.has_gap,
                 is_backlog: manifest.backlog_from.is_some(),
+                thinned_before: manifest.thinned_before,
             });
         }
     });

@@ -33,6 +33,8 @@ pub(crate) struct Manifest {
     /// In the side log of a topic that is not compacted: the first offset that it covers. Such a log holds a
     /// [backlog](super::backlog), and is never cleaned. The file has this in the place of `clean_offset`.
     pub(crate) backlog_from: Option<i64>,
+    /// Before this offset, a backlog may be [thinned](super::thinning). The file has this in the place of `cleaned_ms`.
+    pub(crate) thinned_before: i64,
     /// Before this offset, each key has one record at most.
     pub(crate) clean_offset: i64,
     /// When the last cleaning pass ended.
@@ -128,6 +130,7 @@ impl Manifest {
         let mut manifest = Manifest {
             has_gap: flags & HAS_GAP != 0,
             backlog_from: None,
+            thinned_before: 0,
             end: End { offset: next()?, log_end: next()?, last_log_offset: next()? },
             clean_offset: next()?,
             cleaned_ms: next()?,
@@ -138,6 +141,7 @@ impl Manifest {
         };
         if flags & IS_BACKLOG != 0 {
             manifest.backlog_from = Some(std::mem::take(&mut manifest.clean_offset));
+            manifest.thinned_before = std::mem::take(&mut manifest.cleaned_ms);
         }
 
         while !bytes.is_empty() {
@@ -157,7 +161,10 @@ impl Manifest {
             let gap_flag = if self.has_gap { HAS_GAP } else { 0 };
             out.put_u32(gap_flag | self.backlog_from.map_or(0, |_| IS_BACKLOG));
             let End { offset, log_end, last_log_offset } = self.end;
-            let cleaning = [self.backlog_from.unwrap_or(self.clean_offset), self.cleaned_ms, self.dirty_since_ms];
+            let cleaning = match self.backlog_from {
+                Some(backlog_from) => [backlog_from, self.thinned_before, self.dirty_since_ms],
+                None => [self.clean_offset, self.cleaned_ms, self.dirty_since_ms],
+            };
             let tombstones = [self.tombstones_before, self.tombstones_since_ms];
             for field in [offset, log_end, last_log_offset].into_iter().chain(cleaning).chain(tombstones) {
                 out.put_i64(field);
@@ -176,6 +183,13 @@ impl Manifest {
     pub(super) fn first_offset(&self) -> i64 {
         let first = self.segments.first().map_or(self.end.offset, |segment| segment.span.first);
         self.backlog_from.unwrap_or(first)
+    }
+
+    /// The offset after a backlog's segment, including the hole that thinning has left after it.
+    pub(super) fn end_of(&self, index: usize) -> i64 {
+        let end = self.segments[index].span.end;
+        let next = self.segments.get(index + 1).map_or(self.end.offset, |next| next.span.first);
+        if end < self.thinned_before { next } else { end }
     }
 
     /// The segments that have messages at or after an offset.

@@ -5,7 +5,8 @@
 //! first [copies](copy) confirmed records from the commit log, and then [removes](clean) those that a later record with
 //! the same key has replaced. Retention waits for the copy. Offsets before the end of the compacted log are
 //! [read](reader) from there. [`import`] fills it from another source, and [`table`] ties it to its queue. One
-//! that contradicts its queue is set [`aside`], and one that a replica has yet to copy is [`awaited`].
+//! that contradicts its queue is set [`aside`], and one that a replica has yet to copy is [`awaited`]. [`thinning`]
+//! removes the consumed messages of lite topics.
 
 use std::io;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ pub(crate) mod segment;
 pub(crate) mod size;
 mod span;
 pub(crate) mod table;
+pub(crate) mod thinning;
 
 use log::CompactedLog;
 use manifest::Manifest;

@@ -48,7 +48,7 @@ impl Shared {
     }
 
     /// Rewrites the segment that has these damaged offsets. They get a replica's records, or else keep those whose
-    /// bodies are intact. Returns the number of offsets that are left without a message; `None` if the replica's records
+    /// bodies are intact. Returns the number of messages that are lost; `None` if the replica's records
     /// are of no use. Changes nothing if the damage is no longer this one.
     pub(crate) fn replace_in_side_log(
         &self,
@@ -95,10 +95,16 @@ impl Shared {
         }
 
         let added = log.write_segment(self, builder)?;
+        let lost_count = if offsets.start < base.thinned_before {
+            u64::from(info.records.saturating_sub(added.as_ref().map_or(0, |segment| segment.info.records)))
+        } else {
+            (offsets.end - offsets.start - kept_count).unsigned_abs()
+        };
+
         let mut manifest = Manifest::clone(&base);
         manifest.segments.splice(at..=at, added.as_ref().map(|segment| segment.info));
         log.commit(self, queue, restarts, Change { base: Some(&base), manifest, added: Vec::from_iter(added) })?;
-        Ok(Some((offsets.end - offsets.start - kept_count).unsigned_abs()))
+        Ok(Some(lost_count))
     }
 }
 

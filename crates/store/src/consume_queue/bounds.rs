@@ -36,6 +36,8 @@ pub(crate) struct CompactedRange {
     pub(crate) end: i64,
     pub(crate) has_gap: bool,
     pub(crate) is_backlog: bool,
+    /// See [`Store::thinned_before`](crate::Store::thinned_before).
+    pub(crate) thinned_before: i64,
 }
 
 /// The messages that are known to have expired.
@@ -110,7 +112,8 @@ impl Bounds {
         }
 
         let side_log = self.compacted.filter(|side_log| !side_log.has_gap && side_log.end >= self.local_from);
-        Some(side_log.map_or(self.local_from, |side_log| side_log.first.min(self.local_from)))
+        let whole_from = side_log.map_or(i64::MAX, |side_log| side_log.first.max(side_log.thinned_before));
+        Some(whole_from.min(self.local_from))
     }
 }
 

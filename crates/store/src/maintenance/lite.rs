@@ -45,6 +45,8 @@ pub(crate) struct LiteUpkeep {
     untrimmed_parts: usize,
     /// How often links were dropped by a truncation, or replaced by those of another replica.
     pub(super) rewrite_count: u64,
+    /// No entry was [copied](Store::copy_lite_beginning) from before this log offset since the store began to await them.
+    pub(crate) copied_from: i64,
     /// Whether [`BACKLOG_FILE`] exists; `None` if that is unknown.
     has_backlog_file: Option<bool>,
 }
@@ -66,7 +68,8 @@ impl Store {
 
     /// Gives a lite topic the entries that another replica of this log has before `log_start`, each with its offset.
     /// `generation` and `last_stored_ms` are those of the lite topic there. The store [awaits](Store::lacks_lite_backlog)
-    /// the backlog of the lite topics from then on, until the caller reports it as complete.
+    /// the backlog of the lite topics from then on, until the caller has [filled](Store::unfilled_backlogs) the side logs
+    /// and reports it as complete.
     ///
     /// Does nothing unless the log begins at `log_start`, the lite topic lacks the first of the entries, and its later
     /// entries continue them.
@@ -106,7 +109,10 @@ impl Store {
         if shared.is_closed.load(Ordering::Acquire) || shared.log.min_offset() != log_start {
             return Ok(());
         }
-        shared.lite.lock().rewrite_count += 1;
+
+        let mut upkeep = shared.lite.lock();
+        upkeep.rewrite_count += 1;
+        upkeep.copied_from = upkeep.copied_from.min(first_log_offset);
 
         let (max_offset, last, chain) = (min_offset, QueueEntry::BLANK, Chain::EMPTY);
         let mut head = Head { min_offset, max_offset, generation, first_log_offset, last_stored_ms, last, chain };
@@ -206,6 +212,15 @@ impl Shared {
     pub(crate) fn settle_lite_topics(&self, log_offset: i64) -> io::Result<()> {
         let is_covered = self.lite.lock().replay_from >= log_offset;
         if is_covered || !self.has_lite_changes() { Ok(()) } else { self.commit_lite_topics() }
+    }
+
+    /// Makes all changes so far durable. The caller does not hold [`Shared::maintenance`].
+    pub(crate) fn commit_lite_changes(&self) -> io::Result<()> {
+        let _maintenance = self.maintenance.lock();
+        if self.is_closed.load(Ordering::Acquire) {
+            return Err(io::Error::other("the store is closed"));
+        }
+        self.settle_lite_topics(i64::MAX)
     }
 
     /// The ends of the lite topics that have had messages since the last commit.

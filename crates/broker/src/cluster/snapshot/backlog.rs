@@ -4,9 +4,13 @@
 //! it has skipped a part of the log, or has deleted messages just before a group moved back to them. The store then
 //! awaits the topic: the replica is incomplete, and reads of that part fail. A slave that is promoted meanwhile
 //! continues with the other members. With a bucket, this concerns only the side logs from before it was turned on.
+//!
+//! The side log of a parent of lite topics has holes. Here they are filled for a group that reads the parent itself, and in
+//! [`lite`](super::lite) for the lite groups.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -45,6 +49,17 @@ struct MissingQueue {
     from: i64,
     /// The offset from which the bucket has them.
     archived_from: Option<i64>,
+    /// The offset from which it needs the consumed messages of lite topics too.
+    whole_from: i64,
+    /// The offset from which the other broker has all of those.
+    thinned_before: i64,
+}
+
+impl MissingQueue {
+    /// The offsets in the side log whose holes the other broker can fill. The log begins at `kept_from`.
+    fn unfilled(&self, core: &Core, queue: &Queue, kept_from: i64) -> Range<i64> {
+        self.whole_from.max(self.thinned_before).max(kept_from)..core.store.thinned_before(queue)
+    }
 }
 
 #[derive(Default)]
@@ -177,15 +192,16 @@ impl Copier {
 
         let deadline = Instant::now() + STEP_MAX;
         let mut has_copied = false;
-        for MissingQueue { topic, queue_id, from, archived_from } in queues {
-            let Some(queue) = core.store.queue(&topic, queue_id) else { continue };
-            if !self.awaited_at_source.contains(&topic)
-                && let Err(error) = delete_before_hole(&core, &queue, archived_from)
+        for missing in &queues {
+            let MissingQueue { topic, queue_id, archived_from, .. } = missing;
+            let Some(queue) = core.store.queue(topic, *queue_id) else { continue };
+            if !self.awaited_at_source.contains(topic)
+                && let Err(error) = delete_before_hole(&core, &queue, *archived_from)
             {
                 group.warn(PART, &error);
             }
 
-            match copy_queue(group, &source, &queue, from, archived_from, deadline).await {
+            match copy_queue(group, &source, &queue, missing, deadline).await {
                 Ok(is_copied) => has_copied |= is_copied,
                 Err(error) => tracing::warn_span!("queue", topic, queue_id).in_scope(|| group.warn(PART, &error)),
             }
@@ -221,43 +237,87 @@ fn may_have_backlog(core: &Core, topic: &str) -> bool {
     has_group || is_group_topic(topic) || core.topics.is_lite_parent(topic)
 }
 
-/// Copies backwards from the queue's first message, so that it never has a hole. Returns whether it has copied any.
+/// Copies backwards from the offset from which the queue has all messages, so that it can be interrupted at any time.
+/// Returns whether it has copied any.
 async fn copy_queue(
     group: &Group,
     source: &str,
-    queue: &Queue,
-    from: i64,
-    archived_from: Option<i64>,
+    queue: &Arc<Queue>,
+    missing: &MissingQueue,
     deadline: Instant,
 ) -> Result<bool, RecordsError> {
-    let store = &group.cluster.core.store;
+    let core = &*group.cluster.core;
     let mut count = CHUNK_COUNT_MIN;
     let mut has_copied = false;
 
-    loop {
-        let end = store.kept_from_with_archive(queue, archived_from)?;
-        if end <= from || (has_copied && Instant::now() >= deadline) {
-            return Ok(has_copied);
-        }
-
-        let mut import = store.import_backlog(queue, archived_from)?;
-        let mut bytes = 0;
-        let mut append = |records: &[u8]| {
-            bytes += records.len();
-            import.append(records)
+    while !has_copied || Instant::now() < deadline {
+        let kept_from = core.store.kept_from_with_archive(queue, missing.archived_from)?;
+        let unfilled = missing.unfilled(core, queue, kept_from);
+        let copied_bytes = if !unfilled.is_empty() {
+            fill_chunk(group, source, queue, unfilled.start.max(unfilled.end - count)).await?
+        } else if missing.from < kept_from {
+            import_chunk(group, source, queue, missing, missing.from.max(kept_from - count)..kept_from).await?
+        } else {
+            break;
         };
-        let start = from.max(end - count);
-        let first = records::read(group, source, queue, start..end, &mut append).await?;
-        if first > start {
-            // The source has deleted some of them, so the next comparison will ask for less.
-            return Ok(has_copied);
-        }
 
-        import.finish_backlog(store, start..end)?;
+        // If the source has deleted some of them, the next comparison will ask for less.
+        let Some(bytes) = copied_bytes else { break };
         has_copied = true;
         count = (count * CHUNK_BYTES as i64 / bytes.max(1) as i64)
             .clamp(1, (count * CHUNK_GROWTH_MAX).min(CHUNK_COUNT_MAX));
     }
+    Ok(has_copied)
+}
+
+/// Puts the messages at these offsets before the queue's first one. Returns their size, unless the source lacks some.
+async fn import_chunk(
+    group: &Group,
+    source: &str,
+    queue: &Queue,
+    missing: &MissingQueue,
+    offsets: Range<i64>,
+) -> Result<Option<usize>, RecordsError> {
+    let store = &group.cluster.core.store;
+    let mut import = store.import_backlog(queue, missing.archived_from)?;
+    import.thin(missing.whole_from, missing.thinned_before);
+
+    let Some(bytes) = read_all(group, source, queue, offsets.clone(), |records| import.append(records)).await? else {
+        return Ok(None);
+    };
+    import.finish_backlog(store, offsets)?;
+    Ok(Some(bytes))
+}
+
+/// Like [`import_chunk`], for the holes of the side log from an offset on.
+async fn fill_chunk(group: &Group, source: &str, queue: &Arc<Queue>, from: i64) -> Result<Option<usize>, RecordsError> {
+    let store = &group.cluster.core.store;
+    let Some(mut fill) = store.fill_backlog(queue, from)? else { return Ok(None) };
+
+    // Read after the fill has begun, which fails if the log is thinned further.
+    let offsets = from..store.thinned_before(queue);
+    let Some(bytes) = read_all(group, source, queue, offsets, |records| fill.append(records)).await? else {
+        return Ok(None);
+    };
+    fill.finish()?;
+    Ok(Some(bytes))
+}
+
+/// Like [`records::read`]. Returns the size of the records, unless the source has deleted the first ones.
+async fn read_all(
+    group: &Group,
+    source: &str,
+    queue: &Queue,
+    offsets: Range<i64>,
+    mut append: impl FnMut(&[u8]) -> io::Result<()>,
+) -> Result<Option<usize>, RecordsError> {
+    let mut bytes = 0;
+    let mut measure = |records: &[u8]| {
+        bytes += records.len();
+        append(records)
+    };
+    let first = records::read(group, source, queue, offsets.clone(), &mut measure).await?;
+    Ok((first <= offsets.start).then_some(bytes))
 }
 
 /// Deletes the part of a side log that a skipped part of the commit log has cut off, because the source has whatever is
@@ -277,15 +337,23 @@ fn missing_queues(core: &Core, page: &BacklogPage, log_start: i64) -> Vec<Missin
     for (topic, starts) in page.starts.iter().filter(|(topic, _)| !store.is_compacted(topic)) {
         for (queue_id, start) in starts.iter().filter(|(_, start)| start.log_offset < log_start) {
             let from = start.kept.max(core.backlogs.given_up_before(topic, *queue_id));
-            let has_all = store.queue(topic, *queue_id).is_some_and(|queue| {
-                let from = from.max(queue.start_offset());
-                let kept_from = store.kept_from_with_archive(&queue, start.archived_from);
-                start.kept <= queue.max_offset() && kept_from.is_ok_and(|kept_from| kept_from <= from)
-            });
+            let wanted = MissingQueue {
+                topic: topic.clone(),
+                queue_id: *queue_id,
+                from,
+                archived_from: start.archived_from,
+                whole_from: start.whole_from.unwrap_or(0).max(from),
+                thinned_before: start.thinned_before.unwrap_or(0),
+            };
 
+            let has_all = store.queue(topic, *queue_id).is_some_and(|queue| {
+                let Ok(kept_from) = store.kept_from_with_archive(&queue, start.archived_from) else { return false };
+                start.kept <= queue.max_offset()
+                    && kept_from <= from.max(queue.start_offset())
+                    && wanted.unfilled(core, &queue, kept_from).is_empty()
+            });
             if !has_all || lacks_ends {
-                let archived_from = start.archived_from;
-                missing.push(MissingQueue { topic: topic.clone(), queue_id: *queue_id, from, archived_from });
+                missing.push(wanted);
             }
         }
     }

@@ -119,9 +119,13 @@ async fn read_queue(
     offsets: Range<i64>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), RecordsError> {
-    let Some(queue) = group.cluster.core.store.queue(topic, queue_id) else { return Ok(()) };
+    let store = &group.cluster.core.store;
+    let Some(queue) = store.queue(topic, queue_id) else { return Ok(()) };
+
+    // A thinned block can span any number of messages that the source still has.
+    let first_offset = offsets.start;
     let mut append = |records: &[u8]| {
-        bytes.extend_from_slice(records);
+        bytes.extend(store.without_thinned(&queue, first_offset, records));
         Ok(())
     };
     records::read(group, source, &queue, offsets, &mut append).await?;

@@ -380,7 +380,7 @@ async fn a_lite_topic_is_kept_for_a_group_without_an_offset_after_another_group_
     assert_eq!(consume_lite(&site.master().await, 2).await, numbered("P", 0..2));
 
     Cause::Age.delete_log(&site).await;
-    assert_eq!(consume_lite_as(&site.master().await, "offline", 2).await, numbered("P", 0..2));
+    assert_eq!(consume_lite_topic(&site.master().await, "offline", "a", 2).await, numbered("P", 0..2));
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ mod dead_letters;
 mod disk;
 mod expiry;
 mod kinds;
+mod lite;
 mod replicas;
 pub(crate) mod site;
 mod space;
@@ -69,16 +70,16 @@ async fn leave_lite_backlog(site: &Site, count: i64) {
 
 /// Consumes the first messages of the lite topic `a` as a new client of the group `lite`, and returns their bodies.
 pub(crate) async fn consume_lite(peer: &Peer, count: usize) -> Vec<String> {
-    consume_lite_as(peer, "lite", count).await
+    consume_lite_topic(peer, "lite", "a", count).await
 }
 
-async fn consume_lite_as(peer: &Peer, group: &str, count: usize) -> Vec<String> {
+async fn consume_lite_topic(peer: &Peer, group: &str, name: &str, count: usize) -> Vec<String> {
     let change = LiteSubscriptionChange {
         action: Some(LiteSubscriptionAction::PartialAdd),
         client_id: "c".into(),
         group: group.into(),
         topic: "P".into(),
-        lite_topic_set: ["a".to_owned()].into_iter().collect(),
+        lite_topic_set: [name.to_owned()].into_iter().collect(),
         ..Default::default()
     };
     let body = json::to_vec(&LiteSubscriptionCtlRequestBody { subscription_set: vec![change] }).unwrap();
@@ -98,7 +99,7 @@ async fn consume_lite_as(peer: &Peer, group: &str, count: usize) -> Vec<String> 
     until("the lite messages are popped", async || {
         let response = peer.get(RequestCode::POP_LITE_MESSAGE, &header).await;
         for body in bodies(&response) {
-            peer.ok(ack_lite(group, &response, all.len() as i64)).await;
+            peer.ok(ack_lite(group, name, &response, all.len() as i64)).await;
             all.push(body);
         }
         if all.len() >= count { Ok(()) } else { Err(format!("{all:?}, then {response:?}")) }
@@ -107,7 +108,7 @@ async fn consume_lite_as(peer: &Peer, group: &str, count: usize) -> Vec<String> 
     all
 }
 
-fn ack_lite(group: &str, popped: &Response, offset: i64) -> Request {
+fn ack_lite(group: &str, name: &str, popped: &Response, offset: i64) -> Request {
     let PopMessageResponseHeader { pop_time, invisible_time, revive_qid, .. } = popped.header().unwrap();
     let header = AckMessageRequestHeader {
         consumer_group: group,
@@ -118,7 +119,7 @@ fn ack_lite(group: &str, popped: &Response, offset: i64) -> Request {
         invisible_time: None,
         suspend: None,
     };
-    Request::new(RequestCode::ACK_MESSAGE).header(&header).field("liteTopic", "a")
+    Request::new(RequestCode::ACK_MESSAGE).header(&header).field("liteTopic", name)
 }
 
 async fn wait_until_no_side_log(site: &Site) {

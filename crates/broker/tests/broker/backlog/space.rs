@@ -165,6 +165,40 @@ async fn only_the_topic_that_holds_the_disk_is_rejected() {
     wait_for(&peer, "Small", 0, &numbered("Small", 0..4)).await;
 }
 
+fn large_lite() -> Request {
+    Message::new("P").property("__LITE_TOPIC", "b").request(&"x".repeat(3000))
+}
+
+/// One abandoned session kept all later messages of its parent, whose sends were then rejected.
+#[tokio::test]
+async fn a_parent_writes_five_times_the_disk_past_an_unread_lite_topic() {
+    let site = on_small_disk().await;
+    leave_lite_backlog(&site, 1).await;
+    for _ in 0..5 * DISK_BYTES / 3000 {
+        ok_between_copies(&site, large_lite()).await;
+        site.ok(lite::skip_b()).await;
+        wait_for_space(&site).await;
+    }
+
+    let report = site.surveyed(0).await;
+    assert!(report.disk.backlog_bytes < 2 * FILE_BYTES as u64, "{report:?}");
+    assert_eq!(consume_lite(&site.master().await, 1).await, numbered("P", 0..1));
+}
+
+#[tokio::test]
+async fn a_parent_is_rejected_for_its_unconsumed_lite_messages_until_most_are_consumed() {
+    let site = on_small_disk().await;
+    leave_lite_backlog(&site, 1).await;
+    let remark = fill_with(&site, large_lite()).await;
+    assert!(remark.starts_with(BACKLOG_FULL) && remark.contains("group lite"), "{remark}");
+
+    // The backlog moves to a side log, and no send changes the queue afterwards.
+    write_through(&site, DISK_BYTES).await;
+    site.ok(lite::skip_b()).await;
+    wait_until_accepted(&site, large_lite()).await;
+    assert_eq!(consume_lite(&site.master().await, 1).await, numbered("P", 0..1));
+}
+
 /// Checks that Orders is accepted although its backlog is over the limit that the report shows.
 async fn assert_accepted_over_its_limit(site: &Site) {
     let report = site.surveyed(0).await;

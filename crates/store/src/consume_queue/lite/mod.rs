@@ -173,10 +173,10 @@ impl Queue {
     ) -> io::Result<usize> {
         loop {
             let first = links.first();
-            let count = self.read_chain(links, from, into, mode)?;
+            let read = self.read_chain(links, from, into, mode);
             // Otherwise the links may have moved during the read, and their old places would pass for blanks.
             if links.first() == first {
-                return Ok(count);
+                return read;
             }
         }
     }

@@ -132,6 +132,11 @@ impl BacklogGuard {
         self.wake.call();
     }
 
+    /// See [`Store::begin_seek`].
+    pub(crate) fn begin_seek(&self) -> Seek<'_> {
+        Seek { guard: self, _excluding_deletions: self.seeking.read() }
+    }
+
     /// Keeps seeks from beginning. `None` if one is running, or has ended since `seeks`.
     pub(crate) fn exclude_seeks_since(&self, seeks: SeekCount) -> Option<RwLockWriteGuard<'_, ()>> {
         let excluding = self.seeking.try_write()?;
@@ -186,8 +191,7 @@ impl Store {
     /// Called before a group is moved to messages that it may not have needed so far. Those that exist now stay until the
     /// result is dropped, and until the broker has seen the new offsets. Waits for a deletion in progress.
     pub fn begin_seek(&self) -> Seek<'_> {
-        let guard = &self.shared.clean.backlog;
-        Seek { guard, _excluding_deletions: guard.seeking.read() }
+        self.shared.clean.backlog.begin_seek()
     }
 
     /// Runs `conclude` while no seek can begin, unless one is running or has ended since `seeks`.

@@ -1,6 +1,7 @@
 //! Lite topics: sending, reading, quotas, deletion and replication. [`files`] covers what is on disk. The model, crash
 //! and epoch tests include lite topics too.
 
+mod backlog;
 mod files;
 
 use std::ops::Range;
