@@ -94,6 +94,13 @@ impl Floors {
         if let Some(of_master) = &of_master {
             floors.lower_to_master(core, of_master);
         }
+
+        // Without their entries, the lite topics cannot claim the messages in their parents' side logs.
+        if core.store.lacks_lite_backlog() {
+            for log in core.store.backlog_logs().iter().filter(|log| core.topics.is_lite_parent(&log.queue.topic)) {
+                floors.lower(&log.queue, 0, NEVER_WHOLE);
+            }
+        }
         Ok(Some(floors))
     }
 

@@ -111,6 +111,29 @@ async fn a_seek_to_the_beginning_finds_what_is_left_and_a_purge_deletes_it() {
     assert_eq!(expired(&site.surveyed(0).await), [""; 0]);
 }
 
+/// Its side logs were deleted before a slave could supply the entries.
+#[tokio::test]
+async fn a_master_that_has_rebuilt_its_lite_topics_keeps_their_messages_until_it_has_the_entries() {
+    let mut site = Site::new(Roles::Configured, |_| ()).await;
+    site.age();
+    leave_one_unread(&site).await;
+    site.evict().await;
+    wait_for_backlog(&site, 1, "lite", 1).await;
+    until("the backlog is recorded", async || site.rig(0).store_path("raptormq.lite-backlog").exists()).await;
+
+    for rig in site.group.rigs.iter_mut().rev() {
+        rig.stop().await;
+    }
+    std::fs::remove_dir_all(site.rig(0).store_path("consumequeue/raptormq.lite")).unwrap();
+    site.group.rigs[0].start();
+    site.surveyed(0).await;
+    assert_eq!(pulled(&site.rig(0).peer(), "P", 0).await.0.first(), numbered("P", 0..1).first());
+
+    site.group.rigs[1].start();
+    probe(site.rig(0), "/readyz", 200, "").await;
+    assert_eq!(consume_lite(&site.master().await, 1).await, numbered("P", 0..1));
+}
+
 /// Only the slave has deleted the log, and has removed the messages of `b`. Then a group needs them again.
 async fn a_slave_gets_back_what_it_has_removed(group: &str, changes: &[&str]) -> Site {
     let mut site = Site::new(Roles::Configured, |_| ()).await;
