@@ -78,6 +78,31 @@ async fn with_a_bucket_a_backlog_outlives_its_file_a_restart_and_an_outage() {
     assert_eq!(values(&fixture.rig, "raptormq_pending_deleted_messages_total"), [0; 5]);
 }
 
+/// The unread messages kept the links of all later ones.
+#[tokio::test]
+async fn with_a_bucket_a_backlog_keeps_only_its_own_links() {
+    let bucket = Bucket::new();
+    let mut fixture = fixture(&bucket, |settings| settings.store.mapped_file_size_consume_queue = 200).await;
+    fixture.ok(subscribe("other", PartialAdd, "z")).await;
+    for _ in 0..10 {
+        fixture.send("z0 z1 z2").await;
+        assert_eq!(fixture.consume("other").await, "z0 z1 z2");
+    }
+    delete_to(&fixture.peer, &fixture.clock, roll(&fixture.peer).await).await;
+
+    until("one file of ten links is left", async || {
+        fixture.clock.advance(1000);
+        let files = std::fs::read_dir(fixture.rig.store_path("consumequeue/raptormq.lite")).unwrap();
+        files.flatten().filter(|file| file.file_name().to_string_lossy().starts_with("links.")).count() == 1
+    })
+    .await;
+
+    fixture.rig.restart().await;
+    fixture.peer = fixture.rig.peer();
+    fixture.ok(subscribe("c", PartialAdd, "a")).await;
+    consume_all(&fixture, "a0 a1 a2").await;
+}
+
 #[tokio::test]
 async fn a_skip_of_unread_lite_topics_holds_in_the_bucket() {
     let bucket = Bucket::new();
