@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use raptormq_protocol::attributes;
-use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Queue;
+use raptormq_tier::Tier;
 
 use crate::core::Core;
 
@@ -18,6 +18,19 @@ pub(crate) const NOT_COPIED: &str =
 /// Whether any topic is a parent. Visits all topics, but takes no lock.
 pub(crate) fn has_parents(core: &Core) -> bool {
     !core.topics.lite_parents().is_empty()
+}
+
+/// A log offset before which this broker has no message of a parent topic, and expects none from another member.
+pub(crate) fn kept_from(core: &Core, tier: Option<&Tier>, parent: &str) -> i64 {
+    let store = &core.store;
+    if store.lacks_lite_backlog() || store.may_lack_backlog_of(parent) {
+        return 0;
+    }
+
+    // Read first, because a file is deleted after its backlog was copied. Side logs can be older than the bucket.
+    let log_min = store.log_min_offset();
+    let elsewhere = store.side_logs_from(parent).into_iter().chain(tier.map(|tier| tier.kept_from(parent)));
+    elsewhere.fold(log_min, i64::min)
 }
 
 /// The groups of each parent topic, as they were when this was created.
@@ -31,11 +44,20 @@ pub(crate) struct LiteClaim {
     pub(crate) parent: String,
     pub(crate) group: String,
     pub(crate) message_count: u64,
+    /// How many of them are in the commit log.
+    pub(crate) in_log_count: u64,
     /// How many of them are in the range of the log that was asked for.
     pub(crate) counted: u64,
     /// The oldest: its log offset, and its lite topic with its offset there.
     pub(crate) first_log_offset: i64,
     pub(crate) first: (Arc<Queue>, i64),
+}
+
+impl LiteClaim {
+    /// The part that its messages in the commit log have of this many.
+    pub(crate) fn share_of(&self, count: u64) -> f64 {
+        (self.in_log_count as f64 / count.max(1) as f64).min(1.0)
+    }
 }
 
 impl<'a> Backlog<'a> {
@@ -47,16 +69,24 @@ impl<'a> Backlog<'a> {
         Backlog { core, groups }
     }
 
-    /// Whether a group may still want a message of this lite topic.
+    /// Whether a group may still want a message of this lite topic. Does not wait for the disk.
     pub(crate) fn is_wanted(&self, queue: &Queue) -> bool {
-        self.wanted_from(queue) < queue.max_offset()
-    }
-
-    /// An offset before which no group wants a message of this lite topic. Does not wait for the disk.
-    pub(crate) fn wanted_from(&self, queue: &Queue) -> i64 {
         let lite_offsets = &self.core.lite_offsets;
         let offsets = self.groups_of(queue).map(|group| lite_offsets.known(group, queue).unwrap_or(0));
-        offsets.min().unwrap_or(0).max(queue.min_offset())
+        offsets.min().unwrap_or(0).max(queue.min_offset()) < queue.max_offset()
+    }
+
+    /// The offset from which replicas must keep a lite topic after it has left their logs, if they must keep anything.
+    /// May wait for the disk.
+    pub(crate) fn replicated_from(&self, queue: &Queue) -> io::Result<Option<i64>> {
+        // A bucket has the messages for a later group too.
+        let is_kept = self.groups_of(queue).next().is_some() || self.core.store.has_archive();
+        if !is_kept || !self.is_wanted(queue) || self.is_expired(queue) {
+            return Ok(None);
+        }
+
+        let from = self.first_wanted(queue)?.max(queue.min_offset());
+        Ok((from < queue.max_offset()).then_some(from))
     }
 
     /// The number of unexpired messages in a range of the log that a group of their parent has not consumed, or
@@ -84,6 +114,7 @@ impl<'a> Backlog<'a> {
 
         for queue in self.lite_topics().filter(|queue| self.is_wanted(queue) && !self.is_expired(queue)) {
             let Some((parent, _)) = queue.lite_topic() else { continue };
+            let first_in_log = store.lite_offset_in_log(&queue)?;
             for group in self.groups_of(&queue) {
                 let offset = lite_offsets.search(store, group, &queue)?.max(queue.min_offset());
                 let Some(log_offset) = store.local_log_offset_of(&queue, offset)? else { continue };
@@ -92,11 +123,13 @@ impl<'a> Backlog<'a> {
                     parent: parent.to_owned(),
                     group: group.clone(),
                     message_count: 0,
+                    in_log_count: 0,
                     counted: 0,
                     first_log_offset: log_offset,
                     first: (Arc::clone(&queue), offset),
                 });
                 claim.message_count += (queue.max_offset() - offset).max(0).unsigned_abs();
+                claim.in_log_count += (queue.max_offset() - offset.max(first_in_log)).max(0).unsigned_abs();
                 claim.counted += store.offsets_in_log(&queue, offset, counted_log.clone())?.count() as u64;
                 if log_offset < claim.first_log_offset {
                     claim.first_log_offset = log_offset;
@@ -107,24 +140,20 @@ impl<'a> Backlog<'a> {
         Ok(claims.into_values().collect())
     }
 
-    /// The log offset of the oldest message that a group may still want, or `log_min` if that is earlier. `kept_from`
-    /// returns the log offset before which a parent topic has no messages left. Visits all lite topics, and waits for
-    /// the disk.
-    pub(crate) fn first_log_offset(&self, log_min: i64, kept_from: impl Fn(&str) -> i64) -> io::Result<i64> {
+    /// A log offset before which all groups of the parent have consumed a lite topic. May wait for the disk.
+    pub(crate) fn consumed_before(&self, queue: &Arc<Queue>) -> io::Result<i64> {
         let store = &self.core.store;
-        let parents = store.lite_parents();
-        let floors: BTreeMap<_, _> =
-            parents.iter().map(|(parent, _)| (parent.as_str(), kept_from(parent))).collect_tree();
-        let mut first = log_min;
-        for queue in self.lite_topics().filter(|queue| queue.lite_generation() < log_min) {
-            let floor = queue.lite_topic().and_then(|(parent, _)| floors.get(parent)).copied().unwrap_or(0);
-            let wanted = self.first_wanted(&queue)?;
-            let offsets = store.offsets_in_log(&queue, wanted, floor..first)?;
-            if !offsets.is_empty() {
-                first = store.local_log_offset_of(&queue, offsets.start)?.unwrap_or(floor).min(first);
-            }
+        let wanted = self.first_wanted(queue)?;
+        if wanted <= queue.min_offset() {
+            return Ok(0);
         }
-        Ok(first)
+
+        // Read first, because a message may arrive at any moment.
+        let last = queue.lite_last_log_offset();
+        if wanted >= queue.max_offset() {
+            return Ok(last.map_or(0, |last| last + 1));
+        }
+        Ok(store.local_log_offset_of(queue, wanted)?.unwrap_or(0))
     }
 
     /// The first offset that a group of the parent has not consumed. Without groups, nothing is consumed.

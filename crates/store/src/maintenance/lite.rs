@@ -38,14 +38,15 @@ pub(crate) struct LiteUpkeep {
     /// [`Commit::replay_from`] of the last commit.
     replay_from: i64,
     /// Whether to commit at the next step, even if no lite topic has changed.
-    is_due: bool,
+    pub(super) is_due: bool,
     pause: Pause,
     /// The start of the log to which the lite topics are being trimmed, and the number of parts that remain.
     log_min: i64,
     untrimmed_parts: usize,
-    /// The lowest log offset among the entries that were [copied](Store::copy_lite_beginning) since the last
-    /// [`Store::keep_lite_entries_from`]. The search before the next such call may have missed them.
-    pub(super) copied_from: Option<i64>,
+    /// How often links were dropped by a truncation, or replaced by those of another replica.
+    pub(super) rewrite_count: u64,
+    /// No entry was [copied](Store::copy_lite_beginning) from before this log offset since the store began to await them.
+    pub(crate) copied_from: i64,
     /// Whether [`BACKLOG_FILE`] exists; `None` if that is unknown.
     has_backlog_file: Option<bool>,
 }
@@ -66,8 +67,12 @@ impl Store {
     }
 
     /// Gives a lite topic the entries that another replica of this log has before `log_start`, each with its offset.
-    /// Their messages are read from the archive. `generation` and `last_stored_ms` are those of the lite topic there.
-    /// Does nothing unless the log begins at `log_start`, and the lite topic's later entries continue these.
+    /// `generation` and `last_stored_ms` are those of the lite topic there. The store [awaits](Store::lacks_lite_backlog)
+    /// the backlog of the lite topics from then on, until the caller has [filled](Store::unfilled_backlogs) the side logs
+    /// and reports it as complete.
+    ///
+    /// Does nothing unless the log begins at `log_start`, the lite topic lacks the first of the entries, and its later
+    /// entries continue them.
     pub fn copy_lite_beginning(
         &self,
         name: &str,
@@ -89,14 +94,26 @@ impl Store {
         if !(names::is_lite(name) && entries.iter().all(is_valid) && ascend) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("the entries of {name} are invalid")));
         }
+
+        if let Some(own) = shared.queues.lite.get(name).filter(|own| own.max_offset() > 0) {
+            let next = entries[entries.len() - 1].0 + 1;
+            if own.min_offset() <= min_offset || !own.continues_links(links, log_start, next)? {
+                return Ok(());
+            }
+        }
+        shared.await_lite_copy()?;
+
+        // What retention has concluded without these entries no longer holds.
+        let _seek = self.begin_seek();
         let _maintenance = shared.maintenance.lock();
         if shared.is_closed.load(Ordering::Acquire) || shared.log.min_offset() != log_start {
             return Ok(());
         }
+
         let mut upkeep = shared.lite.lock();
-        shared.clean.pending.keep_lite_from_at_most(first_log_offset);
-        upkeep.log_min = upkeep.log_min.min(first_log_offset);
-        upkeep.copied_from = Some(upkeep.copied_from.unwrap_or(i64::MAX).min(first_log_offset));
+        upkeep.rewrite_count += 1;
+        upkeep.copied_from = upkeep.copied_from.min(first_log_offset);
+
         let (max_offset, last, chain) = (min_offset, QueueEntry::BLANK, Chain::EMPTY);
         let mut head = Head { min_offset, max_offset, generation, first_log_offset, last_stored_ms, last, chain };
         entries.iter().try_for_each(|(offset, entry)| head.push(links, *offset, *entry))?;
@@ -197,6 +214,15 @@ impl Shared {
         if is_covered || !self.has_lite_changes() { Ok(()) } else { self.commit_lite_topics() }
     }
 
+    /// Makes all changes so far durable. The caller does not hold [`Shared::maintenance`].
+    pub(crate) fn commit_lite_changes(&self) -> io::Result<()> {
+        let _maintenance = self.maintenance.lock();
+        if self.is_closed.load(Ordering::Acquire) {
+            return Err(io::Error::other("the store is closed"));
+        }
+        self.settle_lite_topics(i64::MAX)
+    }
+
     /// The ends of the lite topics that have had messages since the last commit.
     pub(crate) fn uncommitted_lite_ends(&self) -> Vec<QueueEnd> {
         let replay_from = self.lite.lock().replay_from;
@@ -277,14 +303,18 @@ impl Shared {
     }
 
     /// Trims some lite topics to the start of the log, and after the last ones lets their links expire. Returns whether
-    /// more remain.
+    /// more remain. In a store that keeps pending messages, that is [left to the broker](super::lite_backlog).
     pub(crate) fn trim_lite_topics(&self) -> bool {
+        if self.clean.pending.keeps() {
+            return false;
+        }
+
         let mut upkeep = self.lite.lock();
         if upkeep.untrimmed_parts == 0 {
-            if upkeep.log_min == self.lite_start() {
+            if upkeep.log_min == self.log.min_offset() {
                 return false;
             }
-            (upkeep.log_min, upkeep.untrimmed_parts) = (self.lite_start(), PARTS);
+            (upkeep.log_min, upkeep.untrimmed_parts) = (self.log.min_offset(), PARTS);
         }
         let mut visited = 0;
         while upkeep.untrimmed_parts > 0 && visited < TRIMMED_PER_STEP {
@@ -294,24 +324,22 @@ impl Shared {
             queues.iter().for_each(|queue| self.trim_lite_topic(queue, upkeep.log_min));
         }
         if upkeep.untrimmed_parts == 0 {
-            match self.files.links.expire(upkeep.log_min) {
-                Ok(has_expired) => upkeep.is_due |= has_expired,
+            match self.files.links.positions_before(upkeep.log_min) {
+                Ok(old) => {
+                    self.files.links.expire_before(old.end);
+                    upkeep.is_due |= !old.is_empty();
+                }
                 Err(error) => tracing::warn!(%error, "cannot delete the expired links of lite topics"),
             }
         }
-        upkeep.untrimmed_parts > 0 || upkeep.log_min != self.lite_start()
-    }
-
-    /// The log offset from which lite topics keep their entries.
-    fn lite_start(&self) -> i64 {
-        self.log.min_offset().min(self.clean.pending.lite_from())
+        upkeep.untrimmed_parts > 0 || upkeep.log_min != self.log.min_offset()
     }
 
     pub(crate) fn trim_all_lite_topics(&self) {
         while self.trim_lite_topics() {}
     }
 
-    fn trim_lite_topic(&self, queue: &Arc<Queue>, log_min: i64) {
+    pub(super) fn trim_lite_topic(&self, queue: &Arc<Queue>, log_min: i64) {
         match queue.trim_links(&self.files.links, log_min) {
             Ok(false) => {}
             Ok(true) => {
@@ -327,6 +355,7 @@ impl Shared {
 
     /// Durably drops the entries from `end` on, before the log is truncated there.
     pub(crate) fn truncate_lite_topics(&self, end: LogEnd) -> io::Result<()> {
+        self.lite.lock().rewrite_count += 1;
         for queue in self.queues.lite.iter() {
             // Locked throughout, so that the lite topic is not deleted meanwhile.
             let changes = &mut self.dispatch.lock().lite;

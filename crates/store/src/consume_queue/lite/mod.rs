@@ -107,6 +107,11 @@ impl Queue {
         self.is_lite && self.first_log_offset.load(Ordering::Acquire) >= log_offset
     }
 
+    /// Whether this is a lite topic that may have an entry before a log offset.
+    pub(crate) fn has_entries_before(&self, log_offset: i64) -> bool {
+        self.lite_first_log_offset().is_some_and(|first| first < log_offset)
+    }
+
     pub(crate) fn head(&self) -> Head {
         let tail = self.tail.lock();
         Head {
@@ -130,6 +135,11 @@ impl Queue {
         self.min_offset.store(head.min_offset, Ordering::Release);
         self.max_offset.store(head.max_offset, Ordering::Release);
         self.next_offset.store(head.max_offset, Ordering::Release);
+    }
+
+    /// Replaces the links with a copy of them. Called under the dispatch lock.
+    pub(crate) fn set_chain(&self, chain: Chain) {
+        self.tail.lock().chain = chain;
     }
 
     /// Adds an entry to a lite topic, at its end or after a gap. Returns whether it is time to write the links out.
@@ -161,6 +171,17 @@ impl Queue {
         into: &mut [u8],
         mode: ReadMode,
     ) -> io::Result<usize> {
+        loop {
+            let first = links.first();
+            let read = self.read_chain(links, from, into, mode);
+            // Otherwise the links may have moved during the read, and their old places would pass for blanks.
+            if links.first() == first {
+                return read;
+            }
+        }
+    }
+
+    fn read_chain(&self, links: &LinkFiles, from: i64, into: &mut [u8], mode: ReadMode) -> io::Result<usize> {
         let (end, last, position) = {
             let tail = self.tail.lock();
             (tail.written, tail.last, tail.chain.last)
@@ -186,6 +207,15 @@ impl Queue {
         Ok(slots.len())
     }
 
+    /// The offset of a lite topic's first entry at or after a log offset, or else its end.
+    pub(crate) fn first_offset_from(&self, links: &LinkFiles, log_offset: i64) -> io::Result<i64> {
+        let head = self.head();
+        if head.first_log_offset >= log_offset {
+            return Ok(head.min_offset);
+        }
+        Ok(head.first_link_from(links, log_offset)?.map_or(head.max_offset, |link| link.offset))
+    }
+
     /// Moves a lite topic's minimum offset to its first entry at or after `log_min`. Returns whether it moved.
     pub(crate) fn trim_links(&self, links: &LinkFiles, log_min: i64) -> io::Result<bool> {
         if self.first_log_offset.load(Ordering::Acquire) >= log_min {
@@ -203,6 +233,12 @@ impl Queue {
         Ok(self.min_offset.fetch_max(min_offset, Ordering::AcqRel) < min_offset)
     }
 
+    /// Whether a lite topic's entries from a log offset on continue earlier ones that end at the offset `next`.
+    pub(crate) fn continues_links(&self, links: &LinkFiles, log_offset: i64, next: i64) -> io::Result<bool> {
+        let own = self.head();
+        Ok(own.first_link_from(links, log_offset)?.map_or(own.max_offset <= next, |link| link.offset == next))
+    }
+
     /// Replaces a lite topic's entries before a log offset with those of `beginning`, if the later ones continue it.
     /// No append may be in flight, and no entry may be trimmed meanwhile.
     pub(crate) fn replace_links_before(
@@ -211,20 +247,31 @@ impl Queue {
         log_offset: i64,
         mut beginning: Head,
     ) -> io::Result<bool> {
-        let (own, mut next) = (self.head(), beginning.max_offset);
-        if !own.first_link_from(links, log_offset)?.map_or(own.max_offset <= next, |link| link.offset == next) {
+        if !self.continues_links(links, log_offset, beginning.max_offset)? {
             return Ok(false);
         }
-        let mut buffer = [0; SPAN as usize * ENTRY_BYTES];
-        while next < own.max_offset {
-            let count = self.read_links(links, next, &mut buffer, ReadMode::Disk)?;
-            for (entry, offset) in QueueEntry::decode_all(&buffer[..count * ENTRY_BYTES]).zip(next..) {
-                beginning.push(links, offset, entry)?;
-            }
-            (next, beginning.last_stored_ms) = (next + count.max(1) as i64, own.last_stored_ms);
+
+        if beginning.max_offset < self.max_offset() {
+            beginning.last_stored_ms = self.lite_last_stored_ms();
         }
+        self.copy_links_to(links, &mut beginning)?;
         self.set_head(beginning);
         Ok(true)
+    }
+
+    /// Adds a lite topic's entries from the end of `copy` on to that, as new links.
+    pub(crate) fn copy_links_to(&self, links: &LinkFiles, copy: &mut Head) -> io::Result<()> {
+        let end = self.tail.lock().written;
+        let mut next = copy.max_offset;
+        let mut buffer = [0; SPAN as usize * ENTRY_BYTES];
+        while next < end {
+            let count = self.read_links(links, next, &mut buffer, ReadMode::Disk)?;
+            for (entry, offset) in QueueEntry::decode_all(&buffer[..count * ENTRY_BYTES]).zip(next..) {
+                copy.push(links, offset, entry)?;
+            }
+            next += count.max(1) as i64;
+        }
+        Ok(())
     }
 
     /// Drops a lite topic's entries from a log offset on, and returns whether there were any. `stored_ms` finds the
