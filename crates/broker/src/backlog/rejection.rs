@@ -6,6 +6,7 @@
 //! The space that is left is a forecast, which has two causes of false alarms. Other files may be a broker's that deletes
 //! them when space is low, and a group that has moved back may release its messages faster than new ones arrive. So as
 //! far as those explain a lack of space, the rejection waits until the disk really is about to fill.
+//! A group that has stalled explains nothing: its backlog must move to side logs before any later file can go.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -122,7 +123,7 @@ pub(super) fn apply(consumers: &Consumers, survey: &mut Survey) {
 fn left_bytes(survey: &Survey) -> u64 {
     let space = survey.space;
     let certain_bytes = space.limit_bytes.saturating_sub(survey.disk.backlog_bytes);
-    let possible_bytes = space.shared_limit_bytes.saturating_sub(survey.sent_bytes);
+    let possible_bytes = space.shared_limit_bytes.saturating_sub(survey.sent_bytes.max(survey.stalled_bytes));
     certain_bytes.max(possible_bytes.min(space.margin_bytes.saturating_mul(MARGIN_FACTOR)))
 }
 

@@ -20,6 +20,8 @@ use crate::deferred::Deferred;
 const GROWTH_WINDOW_MS: i64 = 15 * 60_000;
 /// One survey is remembered for each such interval.
 const SAMPLE_INTERVAL_MS: i64 = 60_000;
+/// A group has stalled if its oldest message stays the same for this long. That covers a rebalance and a commit.
+const STALL_MS: i64 = 30_000;
 /// The commit log files that backlogs cannot use: the one that is being written, and the next.
 const SPARE_FILES: u64 = 2;
 /// A lone topic is rejected when this share of the space is left; see [`rejection`](super::rejection).
@@ -51,6 +53,8 @@ struct Sample {
 struct Progress {
     /// The log offset and the queue offset of its oldest message.
     position: (i64, i64),
+    /// When that position was first seen.
+    since_ms: i64,
     changed_ms: Option<i64>,
 }
 
@@ -183,16 +187,22 @@ impl Surveyor {
         }
 
         let earlier_progress = std::mem::take(&mut self.progress);
+        let mut stalled_bytes = HashMap::<String, u64>::new();
         for (key, Sums { mut backlog, oldest }) in all {
             let Some((log_offset, queue, offset)) = oldest else { continue };
             let position = (log_offset, offset);
-            let changed_ms = match earlier_progress.get(&key) {
-                Some(progress) if progress.position != position => Some(survey.measured_ms),
-                progress => progress.and_then(|progress| progress.changed_ms),
+            let now_ms = survey.measured_ms;
+            let progress = match earlier_progress.get(&key) {
+                Some(progress) if progress.position == position => *progress,
+                earlier => Progress { position, since_ms: now_ms, changed_ms: earlier.map(|_| now_ms) },
             };
+            if now_ms - progress.since_ms >= STALL_MS {
+                let bytes = stalled_bytes.entry(key.0.clone()).or_default();
+                *bytes = backlog.bytes.max(*bytes);
+            }
 
             backlog.group = key.1.to_string();
-            backlog.last_consumed_ms = changed_ms;
+            backlog.last_consumed_ms = progress.changed_ms;
             backlog.oldest_ms = oldest_ms(core, &queue, offset);
             let reserved_ms = if core.store.has_archive() {
                 reserved_ms_with_bucket(core, survey, &key.0)
@@ -202,8 +212,9 @@ impl Surveyor {
             backlog.expires_ms = backlog.oldest_ms.zip(reserved_ms).map(|(oldest_ms, ms)| oldest_ms.saturating_add(ms));
 
             usage_of(&mut survey.topics, &key.0).groups.push(backlog);
-            self.progress.insert(key, Progress { position, changed_ms });
+            self.progress.insert(key, progress);
         }
+        survey.stalled_bytes = stalled_bytes.values().sum();
 
         for usage in survey.topics.values_mut() {
             usage.groups.sort_by_key(|backlog| std::cmp::Reverse((backlog.bytes, backlog.message_count)));

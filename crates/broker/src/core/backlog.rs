@@ -46,6 +46,8 @@ pub(crate) struct Survey {
     pub(crate) space: Space,
     /// The part of the backlogs that sends can have added. The rest was on the disk before a group moved back to it.
     pub(crate) sent_bytes: u64,
+    /// The part of the backlogs that waits for a group which makes no progress.
+    pub(crate) stalled_bytes: u64,
     /// With a bucket, the age at which the backlogs of topics without a reserve time expire, if they do.
     pub(crate) bucket_reserved_ms: Option<i64>,
     pub(crate) disk: DiskUsage,

@@ -214,8 +214,8 @@ async fn assert_rejected_first(site: &Site) {
     ok_between_copies(site, Message::new("Small").request("accepted")).await;
 }
 
-#[tokio::test]
-async fn a_group_that_moves_back_gets_its_topic_rejected_only_when_the_disk_fills() {
+/// Returns once `billing` has consumed more than a backlog may have, and has moved back to the first message.
+async fn in_a_large_replay() -> Site {
     /// These take 15 log files, so retention deletes none yet.
     const COUNT: i64 = 73;
 
@@ -229,8 +229,28 @@ async fn a_group_that_moves_back_gets_its_topic_rejected_only_when_the_disk_fill
 
     site.ok(commit("billing", "Orders", 0)).await;
     assert_accepted_over_its_limit(&site).await;
+    site
+}
 
+#[tokio::test]
+async fn a_replay_that_stalls_gets_its_topic_rejected_until_it_continues() {
+    let site = in_a_large_replay().await;
+    site.advance(60_000);
+    site.surveyed(0).await;
+
+    let remark = site.master().await.call(large("Orders")).await.remark.unwrap();
+    assert!(remark.starts_with(BACKLOG_FULL), "{remark}");
+    site.ok(Message::new("Small").request("accepted")).await;
+
+    site.ok(commit("billing", "Orders", 1)).await;
+    assert_accepted_over_its_limit(&site).await;
+}
+
+#[tokio::test]
+async fn a_group_that_moves_back_gets_its_topic_rejected_only_when_the_disk_fills() {
+    let site = in_a_large_replay().await;
     assert_rejected_first(&site).await;
+
     let peer = site.master().await;
     assert_eq!(pulled(&peer, "Orders", 0).await.0.len() as i64, peer.max_offset("Orders", 0).await);
 }
