@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
-use raptormq_protocol::message::record::{RecordHead, RecordView};
+use raptormq_protocol::message::record::{QUEUE_OFFSET_AT, RecordHead, RecordView};
 
 use super::error::{archive_error, uncertain};
 use crate::base::archive::{Archive, Wait};
@@ -16,9 +16,6 @@ use crate::compaction::reader::CompactedReader;
 use crate::consume_queue::Queue;
 use crate::store::Shared;
 use crate::write::dispatch::place;
-
-/// Where a record's header has its queue offset.
-const QUEUE_OFFSET_AT: usize = 20;
 
 /// The archived part of a queue. Up to the end of its compacted log, only that counts.
 pub(crate) struct ArchivedQueue<'a> {

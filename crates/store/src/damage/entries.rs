@@ -2,7 +2,7 @@
 
 use std::io;
 
-use raptormq_protocol::message::record::{RECORD_BYTES_MIN, RecordHead, RecordView};
+use raptormq_protocol::message::record::{QUEUE_OFFSET_AT, RECORD_BYTES_MIN, RecordHead, RecordView};
 
 use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::filler::is_void;
@@ -13,8 +13,6 @@ use crate::consume_queue::Queue;
 use crate::consume_queue::ext::address_of;
 use crate::store::{Shared, Store};
 
-/// Where a record has its queue offset.
-const QUEUE_OFFSET_AT: usize = 20;
 /// Delay levels are whole seconds.
 const DELAY_UNIT_MS: i64 = 1000;
 

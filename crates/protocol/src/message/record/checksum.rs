@@ -10,8 +10,7 @@
 //!
 //! A negative offset needs the whole field. Such a record is [sealed](seal) instead, if it has the property for that.
 
-use super::{BODY_LEN_AT, CRC_PROPERTY_UNSET, LOG_OFFSET_AT, RecordView, SYS_FLAG_AT, seal, sealed};
-use crate::message::sys_flag;
+use super::{CRC_PROPERTY_UNSET, LOG_OFFSET_AT, RecordView, body_len_at, seal, sealed};
 
 const FIELD_BYTES: usize = size_of::<i64>();
 const CRC_BITS: u32 = 24;
@@ -114,8 +113,7 @@ fn compute(record: &[u8], field_at: usize, distance: i64) -> i64 {
 
 #[inline(always)]
 fn field_at(record: &[u8]) -> usize {
-    let flags = i32::from_be_bytes(read(record, SYS_FLAG_AT));
-    BODY_LEN_AT - FIELD_BYTES + (sys_flag::born_host_len(flags) - 8) + (sys_flag::store_host_len(flags) - 8)
+    body_len_at(record) - FIELD_BYTES
 }
 
 #[inline(always)]

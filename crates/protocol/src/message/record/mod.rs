@@ -43,7 +43,8 @@ pub const TOPIC_BYTES_MAX: usize = i16::MAX as usize;
 
 const CRC_AT: usize = 8;
 const FLAG_AT: usize = 16;
-const QUEUE_OFFSET_AT: usize = 20;
+/// Where a record has its queue offset.
+pub const QUEUE_OFFSET_AT: usize = 20;
 const LOG_OFFSET_AT: usize = 28;
 const SYS_FLAG_AT: usize = 36;
 pub(crate) const BORN_HOST_AT: usize = 48;
@@ -115,7 +116,7 @@ pub fn encode(parts: &RecordParts<'_>, out: &mut Vec<u8>) -> Result<usize, Encod
         return Err(EncodeError::Properties(properties_len));
     }
     let wide_topic = topic_len > TOPIC_BYTES_MAX_V1;
-    let hosts = sys_flag::born_host_len(flags) - 8 + sys_flag::store_host_len(flags) - 8;
+    let hosts = extra_host_bytes(flags);
     let size = FIXED_BYTES + hosts + usize::from(wide_topic) + parts.body.len() + topic_len + properties_len;
     let size_field = i32::try_from(size).map_err(|_| EncodeError::Size(size))?;
 
@@ -155,8 +156,7 @@ pub fn encode(parts: &RecordParts<'_>, out: &mut Vec<u8>) -> Result<usize, Encod
 /// Makes a record that was encoded without a body describe the body of `source`, and returns the position at which that
 /// body belongs. The caller sends it as a slice of its own, instead of copying it.
 pub fn detach_body(record: &mut [u8], source: &RecordView<'_>) -> usize {
-    let flags = i32::from_be_bytes(*record[SYS_FLAG_AT..].first_chunk().expect("the record is complete"));
-    let len_at = BODY_LEN_AT + sys_flag::born_host_len(flags) - 8 + sys_flag::store_host_len(flags) - 8;
+    let len_at = body_len_at(record);
     let size = record.len() + source.body.len();
     for (at, number) in [(0, size as i32), (CRC_AT, source.body_crc), (len_at, source.body.len() as i32)] {
         record[at..at + 4].copy_from_slice(&number.to_be_bytes());
@@ -244,8 +244,7 @@ pub fn patch(record: &mut [u8], placement: &Placement) {
     assert!(record.len() >= RECORD_BYTES_MIN, "only a whole record can be patched");
     remove_checksum(record);
 
-    let flags = i32::from_be_bytes([record[36], record[37], record[38], record[39]]);
-    let store_timestamp_at = BORN_HOST_AT + sys_flag::born_host_len(flags);
+    let store_timestamp_at = BORN_HOST_AT + sys_flag::born_host_len(sys_flag_of(record));
     record[QUEUE_OFFSET_AT..QUEUE_OFFSET_AT + 8].copy_from_slice(&placement.queue_offset.to_be_bytes());
     record[LOG_OFFSET_AT..LOG_OFFSET_AT + 8].copy_from_slice(&placement.log_offset.to_be_bytes());
     record[store_timestamp_at..store_timestamp_at + 8].copy_from_slice(&placement.store_timestamp_ms.to_be_bytes());
@@ -258,9 +257,7 @@ pub fn patch(record: &mut [u8], placement: &Placement) {
 pub fn resize_properties(record: &mut [u8], grown: isize) {
     let size = record.len() as i32;
     record[..4].copy_from_slice(&size.to_be_bytes());
-    let flags = i32::from_be_bytes([record[36], record[37], record[38], record[39]]);
-    let hosts = sys_flag::born_host_len(flags) - 8 + sys_flag::store_host_len(flags) - 8;
-    let body_len_at = BODY_LEN_AT + hosts;
+    let body_len_at = body_len_at(record);
     let int = |at: usize| i32::from_be_bytes([record[at], record[at + 1], record[at + 2], record[at + 3]]);
     let topic_len_at = body_len_at + 4 + int(body_len_at) as usize;
     let properties_len_at = match int(4) {
@@ -363,6 +360,22 @@ fn put_joined(out: &mut Vec<u8>, pieces: &[&str]) {
         out.extend_from_slice(piece.as_bytes());
         open = is_open(piece);
     }
+}
+
+#[inline(always)]
+fn sys_flag_of(record: &[u8]) -> i32 {
+    i32::from_be_bytes(*record[SYS_FLAG_AT..].first_chunk().expect("the record has its whole header"))
+}
+
+/// How much longer a record's two hosts are than with IPv4.
+#[inline(always)]
+fn extra_host_bytes(flags: i32) -> usize {
+    (sys_flag::born_host_len(flags) - 8) + (sys_flag::store_host_len(flags) - 8)
+}
+
+#[inline(always)]
+fn body_len_at(record: &[u8]) -> usize {
+    BODY_LEN_AT + extra_host_bytes(sys_flag_of(record))
 }
 
 // The positions above must be those of the layout.
