@@ -3,8 +3,9 @@
 use super::*;
 use crate::metrics::probe;
 
-/// The lite topic `a` has the first message of P, and `b` has this many after it.
-const COUNT: i64 = 40;
+/// The lite topic `a` has the first message of P, and `b` has this many after it. They take less than half of
+/// a log file, so they are worth copying also when a group needs them all.
+const COUNT: i64 = 20;
 
 /// Moves the group `lite` past all messages of `b`.
 pub(super) fn skip_b() -> Request {
